@@ -20,7 +20,7 @@ from hashlib import sha256
 from typing import Any, Final, NoReturn
 
 from jwt.api_jws import PyJWS
-from jwt.exceptions import InvalidTokenError
+from jwt.exceptions import DecodeError, InvalidTokenError
 
 from meshnode.auth.keys import PrivateKey, PublicKey
 from meshnode.base.errors import Unauthenticated
@@ -204,7 +204,20 @@ def _refuse_constant(name: str) -> NoReturn:
     raise ValueError(name)
 
 
-_JWS: Final = PyJWS(algorithms=[ALGORITHM])
+class _StrictJws(PyJWS):
+    """PyJWT with `decode_part` for base64url. Its own check of the alphabet takes a turn of the interpreter for each letter,
+    which is more than the signature's check costs. A version that does not call this is as strict, and slower.
+    """
+
+    @staticmethod
+    def _decode_base64url_segment(segment: bytes, name: str) -> bytes:
+        try:
+            return decode_part(segment.decode("ascii"))
+        except Unauthenticated as error:
+            raise DecodeError(name) from error
+
+
+_JWS: Final = _StrictJws(algorithms=[ALGORITHM])
 _RS256: Final = _JWS.get_algorithm_by_name(ALGORITHM)
 
 # Made once: json.loads and json.dumps build theirs anew for each call with an option (10 microseconds).

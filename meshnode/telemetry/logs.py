@@ -43,6 +43,7 @@ CONTEXT: Final[dict[str, ContextVar[str]]] = {
 _FIXED: Final = frozenset({"time", "level", "logger", "event", "traceback"})
 """What a field cannot pass for; it gets an underscore."""
 
+_ENCODER: Final = json.JSONEncoder(ensure_ascii=True, separators=(",", ":"), default=str)
 _STANDARD: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName", "fields"}
 
 
@@ -124,7 +125,7 @@ class JsonFormatter(logging.Formatter):
             line[f"{name}_" if name in _FIXED else name] = _plain(name, value)
         if record.exc_info and record.exc_info[0] is not None:
             line["traceback"] = redact(self.formatException(record.exc_info))[-8 * FIELD_CHARACTERS_MAX :]
-        return json.dumps(line, ensure_ascii=True, separators=(",", ":"), default=str)
+        return _ENCODER.encode(line)
 
 
 class _Surviving(logging.StreamHandler[Any]):
@@ -219,7 +220,7 @@ def close_logging() -> None:
 
 
 def _plain(name: str, value: object) -> object:
-    if value is None or isinstance(value, bool | int):
+    if value is None or isinstance(value, int):
         return value
     if type(value) is str:
         return redact(value[:FIELD_CHARACTERS_MAX], name=name)

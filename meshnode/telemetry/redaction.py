@@ -34,9 +34,9 @@ _PATTERNS: Final = (
 )
 
 
-_PLAIN: Final = re.compile(r"(?:(?:app|node|at_least):)?[A-Za-z0-9._/-]*\Z")
+_PLAIN: Final = re.compile(r"(?:(?:app|node|at_least):)?[A-Za-z0-9._/-]*\Z|[0-9a-f.:\[\]]*\Z")
 """Text in which no secret can be named or introduced: all but `_BARE` need a space, a colon or `=`. Most fields are such
-texts, and one match costs a sixth of all patterns."""
+texts or addresses, and one match costs a sixth of all patterns."""
 _BARE: Final = re.compile("eyJ|mesh-join-")
 """How secrets begin that are known by their own look: a JSON Web Token, the secret of an invitation."""
 
@@ -45,7 +45,7 @@ def redact(text: str, *, name: str = "") -> str:
     """`text` without secrets; all of it goes where the field's `name` says that it is one."""
     if name and _is_secret(name):
         return REDACTED
-    if _PLAIN.match(text) and not _BARE.search(text):
+    if not text or (_PLAIN.match(text) and not _BARE.search(text)):
         return text
     for pattern in _PATTERNS:
         text = pattern.sub(REDACTED, text)

@@ -30,7 +30,7 @@ _LEVELS: Final = {
 }
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@dataclass(kw_only=True, slots=True)
 class Served:
     """A call that has ended."""
 

@@ -260,16 +260,11 @@ class _Exchange:
     async def ending(self) -> AsyncIterator[None]:
         """Turn however the call ends into a status, sign it, and take note."""
         bind(request_id=self._request_id)
-        with taking_notes() as self._notes:
-            async with self._noted():
-                yield
-
-    @asynccontextmanager
-    async def _noted(self) -> AsyncIterator[None]:
         status = Status(grpc.StatusCode.CANCELLED, "client went away")
         try:
             try:
-                yield
+                with taking_notes() as self._notes:
+                    yield
                 status = OK
             except MeshError as error:
                 status = status_of(error)
