@@ -66,6 +66,22 @@ def position_shown(known: UserPosition | None, birth: str, shown: Seen | None, f
     return UserPosition(fresh, writes=known.writes) if known.writes else None
 
 
+def entry_advanced(stored: bytes | None, reached: Seen | None) -> bytes | None:
+    """An entry as the store holds it, with the generation `reached` where it has an older one of that repository.
+
+    It establishes nothing, so it may be done at any time and any number of times; stores do it while they look an entry up.
+    """
+    if stored is None or reached is None:
+        return stored
+    try:
+        known = parse_position(stored)
+    except Corrupt:
+        return stored
+    if known.seen is None or known.seen.repository != reached.repository or known.seen >= reached:
+        return stored
+    return format_position(UserPosition(known.birth, reached, known.writes))
+
+
 def position_with_write(known: UserPosition | None, write: str, fresh: str) -> UserPosition:
     """The entry while a write of its user is under way."""
     known = known or UserPosition(fresh)

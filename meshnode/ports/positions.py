@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol
 
+from meshnode.core.positions import Seen
+
 ENTRY_MS: Final = 7_200_000
 """How long an entry lives, however often it changes; longer than nearly every push."""
 
@@ -28,8 +30,11 @@ class PositionStore(Protocol):
         """
         ...
 
-    async def get(self, epoch: str, keys: Sequence[str]) -> list[bytes | None]:
-        """Entries in the order of their keys; None where there is none, or it was lost."""
+    async def get(self, epoch: str, keys: Sequence[str], reached: Seen | None = None) -> list[bytes | None]:
+        """Entries in the order of their keys; None where there is none, or it was lost.
+
+        In the same step the last one is advanced to `reached` (`entry_advanced`); the answer has it as it was before.
+        """
         ...
 
     async def swap(self, epoch: str, key: str, before: bytes | None, after: bytes | None) -> bytes | None:

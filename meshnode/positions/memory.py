@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
+from meshnode.core.positions import Seen, entry_advanced
 from meshnode.ports.positions import PositionsUnavailable
 
 Way = Callable[[Callable[[], Any]], Awaitable[Any]]
@@ -52,6 +53,12 @@ class MemoryPositionServer:
             raise PositionsUnavailable("the store does not know the epoch")
         return self._entries.get((epoch, key))
 
+    def advance(self, epoch: str, keys: Sequence[str], reached: Seen | None) -> list[bytes | None]:
+        """Advance the last of some entries; all of them as they were."""
+        found = [self.get(epoch, key) for key in keys]
+        self.swap(epoch, keys[-1], found[-1], entry_advanced(found[-1], reached))
+        return found
+
     def swap(self, epoch: str, key: str, before: bytes | None, after: bytes | None) -> bytes | None:
         """Change an entry; what is there then."""
         if self.get(epoch, key) != before:
@@ -78,9 +85,9 @@ class MemoryPositionStore:
         """Make an epoch known. See `ports.positions`."""
         await self._way(lambda: self._server.begin(epoch))
 
-    async def get(self, epoch: str, keys: Sequence[str]) -> list[bytes | None]:
+    async def get(self, epoch: str, keys: Sequence[str], reached: Seen | None = None) -> list[bytes | None]:
         """Entries. See `ports.positions`."""
-        found: list[bytes | None] = await self._way(lambda: [self._server.get(epoch, key) for key in keys])
+        found: list[bytes | None] = await self._way(lambda: self._server.advance(epoch, keys, reached))
         return found
 
     async def swap(self, epoch: str, key: str, before: bytes | None, after: bytes | None) -> bytes | None:

@@ -1,7 +1,7 @@
 """The position store in Redis (or Valkey): one server, one behind Sentinel, or a cluster.
 
     epoch   --> two scripts with the epoch in their text, loaded into every process that holds entries when the epoch begins
-    entry   --> one key, changed by the script that compares it first
+    entry   --> one key, changed by the script that compares it first, or advanced by the one that looks it up
 
 A process keeps scripts in memory alone: they are in no snapshot and go to no replica. So a server that was restarted, whatever
 it has loaded, and a replica that was promoted do not know the epoch, and refuse. Versions before 7 did save scripts.
@@ -26,6 +26,7 @@ from redis.exceptions import AuthenticationError, NoScriptError, RedisError
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import PositionSettings
 from meshnode.config.checks import parse_address
+from meshnode.core.positions import Seen
 from meshnode.ports.positions import ENTRY_MS, PositionsUnavailable
 
 VERSION_MIN: Final = 7
@@ -38,8 +39,13 @@ _GET: Final = (
     "#!lua\n-- meshnode epoch {epoch}\n"
     "local found = {{}}\n"
     "for place, key in ipairs(KEYS) do found[place] = redis.call('GET', key) end\n"
+    "local birth, repository, generation, writes = string.match(found[#KEYS] or '', '^(%S+) (%x+) (%d+)(.*)$')\n"
+    "if birth and repository == ARGV[1] and tonumber(generation) < tonumber(ARGV[2]) then\n"
+    "  redis.call('SET', KEYS[#KEYS], birth .. ' ' .. repository .. ' ' .. ARGV[2] .. writes, 'KEEPTTL')\n"
+    "end\n"
     "return found"
 )
+"""Its second half is `core.positions.entry_advanced`."""
 _SWAP: Final = (
     "#!lua\n-- meshnode epoch {epoch}\n"
     "local found = redis.call('GET', KEYS[1]) or ''\n"
@@ -75,12 +81,16 @@ class RedisPositions:
         self._settings = settings
         self._clients: tuple[Any, ...] = ()
         """The one that is asked; after it what else must be closed."""
+        self._ready: list[Any] = []
+        """Connections that were taken out of its pool, have answered, and wait for the next script."""
         self._places = asyncio.Semaphore(REQUESTS_MAX)
         self._scripts = _Scripts.of("")
         self._epoch = ""
 
     async def check(self) -> None:
         """Connect, and check that it is a version that can be relied on."""
+        for connection in self._ready:  # after trouble they may lead to a server that is no master any more
+            await connection.disconnect(nowait=True)
         try:
             found = await self._ask(lambda client: client.info("server"))
         except PositionsUnavailable:
@@ -98,14 +108,15 @@ class RedisPositions:
         await self._ask(lambda client: client.script_load(scripts.get))
         await self._ask(lambda client: client.script_load(scripts.swap))
 
-    async def get(self, epoch: str, keys: Sequence[str]) -> list[bytes | None]:
+    async def get(self, epoch: str, keys: Sequence[str], reached: Seen | None = None) -> list[bytes | None]:
         """Entries. See `ports.positions`."""
         script = self._scripts_of(epoch).get_sha
 
         async def ask(client: Any) -> list[bytes | None]:
             if not isinstance(client, RedisCluster):
-                return list(await _call(client, "EVALSHA", script, len(keys), *keys))
-            asked = (client.evalsha(script, 1, key) for key in keys)  # they may lie on several servers
+                return list(await self._call(client, "EVALSHA", script, len(keys), *keys, *(reached or ())))
+            asked = [client.evalsha(script, 1, key) for key in keys[:-1]]  # they may lie on several servers
+            asked.append(client.evalsha(script, 1, keys[-1], *(reached or ())))
             return [found for (found,) in await asyncio.gather(*asked)]
 
         found: list[bytes | None] = await self._ask(ask)
@@ -115,12 +126,12 @@ class RedisPositions:
         """Change an entry. See `ports.positions`."""
         scripts = self._scripts_of(epoch)
         arguments = (key, before or b"", after or b"", ENTRY_MS)
-        found: bytes = await self._ask(lambda client: client.evalsha(scripts.swap_sha, 1, *arguments))
+        found: bytes = await self._ask(lambda client: self._call(client, "EVALSHA", scripts.swap_sha, 1, *arguments))
         return found or None
 
     async def close(self) -> None:
         """Release the connections."""
-        clients, self._clients = self._clients, ()
+        clients, self._clients, self._ready = self._clients, (), []
         for client in clients:
             await client.aclose()
 
@@ -128,6 +139,25 @@ class RedisPositions:
         if epoch != self._epoch:
             self._epoch, self._scripts = epoch, _Scripts.of(epoch)
         return self._scripts
+
+    async def _call(self, client: Any, *command: Any) -> Any:
+        """What `client.execute_command` does, without the pool's locks, events and counts, which take longer than Redis: every
+        read waits for it. A connection goes back to the pool, closed, once anything goes wrong on it.
+        """
+        if isinstance(client, RedisCluster):
+            return await client.execute_command(*command)
+        pool, ready = client.connection_pool, self._ready
+        connection = ready.pop() if ready else await pool.get_connection()
+        try:
+            await pool.ensure_connection(connection)  # a server may close one that is idle
+            await connection.send_command(*command)
+            answer = await connection.read_response()
+        except BaseException:
+            await connection.disconnect(nowait=True)
+            await pool.release(connection)
+            raise
+        ready.append(connection)
+        return answer
 
     async def _ask(self, request: Callable[[Any], Awaitable[Any]]) -> Any:
         async with self._places:
@@ -171,20 +201,6 @@ def _open(settings: PositionSettings) -> tuple[Any, ...]:
         return sentinel.master_for(service, db=int(database or 0)), sentinel
     ((host, port),) = addresses
     return (Redis(host=host, port=port, db=int(path or 0), retry=retry, **direct, **known),)
-
-
-async def _call(client: Redis, *command: Any) -> Any:
-    """What `client.execute_command` does for a command without options, in two thirds of its time: every read waits for it.
-
-    A connection that is left in the middle of an answer closes itself.
-    """
-    pool: Any = client.connection_pool
-    connection = await pool.get_connection()
-    try:
-        await connection.send_command(*command)
-        return await connection.read_response()
-    finally:
-        await pool.release(connection)
 
 
 def _sha(script: str) -> str:

@@ -1,6 +1,6 @@
 """The embedded position store: a file that all nodes of one machine share.
 
-    get    --> the loop, in pages that the machine has in memory; where another process is in the way, the thread
+    get    --> the loop, in pages that the machine has in memory; where it advances an entry, or another process is in the way, the thread
     others --> one thread, where writes queue before they queue at the file
 
 Nothing is synced: an epoch is known with the machine's boot it was begun in, so a file that lost its end with the power is one
@@ -14,9 +14,11 @@ import sqlite3
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
+from meshnode.core.positions import Seen, entry_advanced
 from meshnode.ports.positions import ENTRY_MS, PositionsUnavailable
 
 LOCK_S: Final = 0.2
@@ -32,6 +34,7 @@ _TABLES: Final = (
         epoch TEXT NOT NULL, key TEXT NOT NULL, value BLOB NOT NULL, ends_at_ms INTEGER NOT NULL, PRIMARY KEY (epoch, key)
     ) WITHOUT ROWID""",
 )
+_UPDATE: Final = "UPDATE entries SET value = ? WHERE epoch = ? AND key = ?"
 _FIND: Final = (
     "SELECT (SELECT value FROM entries WHERE epoch = epochs.epoch AND key = :key AND ends_at_ms > :now)"
     " FROM epochs WHERE epoch = :epoch AND boot = :boot"
@@ -61,14 +64,14 @@ class SqlitePositions:
         """Make an epoch known, and forget the others. See `ports.positions`."""
         await self._run(lambda: self._begin(epoch))
 
-    async def get(self, epoch: str, keys: Sequence[str]) -> list[bytes | None]:
+    async def get(self, epoch: str, keys: Sequence[str], reached: Seen | None = None) -> list[bytes | None]:
         """Entries. See `ports.positions`."""
         if self._reader is not None:
-            try:
-                return [self._find(self._reader, epoch, key) for key in keys]
-            except sqlite3.Error:
-                pass  # locked for a moment; or the thread finds the same, and says it
-        return await self._run(lambda: [self._find(self._opened(), epoch, key) for key in keys])
+            with suppress(sqlite3.Error):  # locked for a moment; or the thread finds the same, and says it
+                found = [self._find(self._reader, epoch, key) for key in keys]
+                if entry_advanced(found[-1], reached) == found[-1]:
+                    return found
+        return await self._run(lambda: self._advance(epoch, keys, reached))
 
     async def swap(self, epoch: str, key: str, before: bytes | None, after: bytes | None) -> bytes | None:
         """Change an entry. See `ports.positions`."""
@@ -131,6 +134,13 @@ class SqlitePositions:
             file.execute("DELETE FROM epochs")
             file.execute("INSERT INTO epochs VALUES (?, ?)", (epoch, self._boot))
 
+    def _advance(self, epoch: str, keys: Sequence[str], reached: Seen | None) -> list[bytes | None]:
+        with _Transaction(self._opened()) as file:
+            found = [self._find(file, epoch, key) for key in keys]
+            if (after := entry_advanced(found[-1], reached)) != found[-1]:
+                file.execute(_UPDATE, (after, epoch, keys[-1]))
+            return found
+
     def _swap(self, epoch: str, key: str, before: bytes | None, after: bytes | None) -> bytes | None:
         with _Transaction(self._opened()) as file:
             found = self._find(file, epoch, key)
@@ -141,7 +151,7 @@ class SqlitePositions:
             elif before is None:
                 file.execute("REPLACE INTO entries VALUES (?, ?, ?, ?)", (epoch, key, after, _now_ms() + ENTRY_MS))
             else:
-                file.execute("UPDATE entries SET value = ? WHERE epoch = ? AND key = ?", (after, epoch, key))
+                file.execute(_UPDATE, (after, epoch, key))
             self._writes += 1
             if self._writes % SWEEP_EVERY == 0:
                 file.execute("DELETE FROM entries WHERE ends_at_ms <= ?", (_now_ms(),))

@@ -10,6 +10,7 @@ import pytest
 import uvloop
 
 from meshnode.config import PositionSettings
+from meshnode.core.positions import Seen
 from meshnode.ports.positions import PositionStore, PositionsUnavailable
 from meshnode.positions.memory import MemoryPositionServer
 from meshnode.positions.open import open_position_store
@@ -55,6 +56,39 @@ async def test_an_entry_changes_only_from_what_it_is(stores: tuple[PositionStore
     assert await one.swap("e1", "k", b"a b", None) == b"c"
     assert await one.swap("e1", "k", b"c", None) is None
     assert await other.get("e1", ["k"]) == [None]
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("birth ID 9", "birth ID 10"),
+        ("birth ID 9 one other", "birth ID 10 one other"),
+        ("birth ID 10", "birth ID 10"),
+        ("birth ID 100", "birth ID 100"),
+        ("birth - 0", "birth - 0"),
+        (f"birth {'b' * 32} 9", f"birth {'b' * 32} 9"),
+        ("nonsense", "nonsense"),
+        (None, None),
+    ],
+)
+async def test_a_look_advances_the_last_entry_alone_and_establishes_nothing(stores, before, after) -> None:
+    one, other = stores
+    keys = [f"application {before}", f"user {before}"]
+    before, after = (text and text.replace("ID", "a" * 32).encode() for text in (before, after))
+    await one.begin("e5")
+    for key in keys:
+        await one.swap("e5", key, None, before)
+    assert await one.get("e5", keys, Seen("a" * 32, 10)) == [before, before]
+    assert await other.get("e5", keys) == [before, after]
+
+
+async def test_a_connection_that_redis_closed_while_it_was_idle_is_no_trouble(redis: RedisServer) -> None:
+    store = RedisPositions(PositionSettings(url=f"redis://{redis.address}"))
+    await store.begin("idle")
+    await store.swap("idle", "idle", None, b"a")
+    assert await asyncio.to_thread(redis.command, "CLIENT", "KILL", "TYPE", "normal") != ":0"
+    assert await store.get("idle", ["idle"]) == [b"a"]
+    await store.close()
 
 
 async def test_an_epoch_that_was_not_begun_is_refused(stores: tuple[PositionStore, PositionStore]) -> None:

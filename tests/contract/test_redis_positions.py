@@ -13,6 +13,7 @@ import pytest
 from meshnode.cli.checks import Status
 from meshnode.cli.position_checks import check_positions
 from meshnode.config import CatalogSettings, Config, NodeSettings, PositionSettings
+from meshnode.core.positions import Seen
 from meshnode.ports.positions import PositionsUnavailable
 from meshnode.positions.redis import RedisPositions
 from tests.contract.etcd_cluster import free_ports
@@ -80,6 +81,11 @@ async def test_a_cluster_keeps_each_entry_on_its_shard(tmp_path: Path) -> None:
             for key in keys:
                 assert await store.swap("e", key, None, key.encode()) == key.encode()
             assert await store.get("e", keys) == [key.encode() for key in keys]
+            old, new = (f"birth {'a' * 32} {generation}".encode() for generation in (1, 2))
+            for key in ("application", "user"):
+                await store.swap("e", key, None, old)
+            assert await store.get("e", ["application", "user"], Seen("a" * 32, 2)) == [old, old]
+            assert await store.get("e", ["application", "user"]) == [old, new]
             assert all(int(server.command("DBSIZE")[1:]) for server in cluster.servers), "all shards have some"
 
             slot = cluster.servers[0].command("CLUSTER", "KEYSLOT", "k")[1:]

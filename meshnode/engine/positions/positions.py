@@ -29,6 +29,7 @@ from meshnode.config import ReadSettings
 from meshnode.core.positions import (
     Seen,
     UserPosition,
+    entry_advanced,
     format_position,
     parse_position,
     position_looked_up,
@@ -121,7 +122,6 @@ class UserPositions:
         look = await self.look(subjects, name)
         wanted = look.wanted if self.is_followed(name) else None
         if wanted is not None:
-            ahead = self.site.supervisor.spawn("position-show", self._show_ahead(look, wanted))
             try:
                 result = await attempt(consistency_at(wanted))
             except MeshError as error:
@@ -129,7 +129,7 @@ class UserPositions:
                     raise
                 log.debug("position_not_met", extra={"repository": name, "error": str(error)})
             else:
-                return await self._shown_result(look, result, seen_in, release, ahead)
+                return await self._shown_result(look, result, seen_in, release)
         try:
             result = await attempt(Consistency())
         except MeshError as error:
@@ -144,14 +144,11 @@ class UserPositions:
         result: T,
         seen_in: Callable[[T], Seen | None],
         release: Callable[[T], Awaitable[None]] | None,
-        ahead: asyncio.Task[Seen | None] | None = None,
     ) -> T:
         if not self.are_kept:
             return result
         try:
-            shown = seen_in(result)
-            if ahead is None or shown is None or shown == look.wanted or not await self._is_kept(shown, ahead):
-                await self.show(look, shown)
+            await self.show(look, seen_in(result))
         except BaseException:
             if release is not None:
                 await release(result)
@@ -159,7 +156,10 @@ class UserPositions:
         return result
 
     async def look(self, subjects: tuple[str, ...], name: RepositoryName) -> Look:
-        """Ask the store how far a user has come; it has a moment to answer."""
+        """Ask the store how far a user has come; it has a moment to answer.
+
+        Where this node's replica stands is most likely what will be shown. The same request keeps that, so most reads make one.
+        """
         nothing = Look(subjects=subjects, name=name)
         epoch = self.trust.believed_epoch()
         if epoch is None or not subjects:
@@ -177,23 +177,9 @@ class UserPositions:
         Raises:
             CatalogUnavailable: another node might go on showing something older, so it may not be shown.
         """
-        if look.subjects and (shown is None or shown != look.wanted):
+        if look.subjects and (shown is None or not look.covers(shown)):
             with _noted_wait():
                 await self.trust.keep(partial(self._keep_shown, look, shown))
-
-    async def _show_ahead(self, look: Look, wanted: Seen) -> Seen | None:
-        """Keep where this node's replica stands, which is most likely what it will show, while it is being read; None: as before."""
-        likely = await self.stand_of(look.name)
-        if likely is None or likely.repository != wanted.repository or likely.generation <= wanted.generation:
-            return None
-        await self.trust.keep(partial(self._keep_shown, look, likely))
-        return likely
-
-    async def _is_kept(self, shown: Seen, ahead: asyncio.Task[Seen | None]) -> bool:
-        """Whether what was kept ahead is what is shown, or newer."""
-        with _noted_wait():
-            kept = await asyncio.shield(ahead)
-        return kept is not None and kept.repository == shown.repository and kept.generation >= shown.generation
 
     async def tell(self, subject: str, told: Sequence[tuple[RepositoryName, Seen]]) -> None:
         """Keep what an event is about to tell a follower. Raises as `show`."""
@@ -201,8 +187,9 @@ class UserPositions:
             await self.trust.keep(partial(self._keep_told, subject, told))
 
     async def _look(self, epoch: str, subjects: tuple[str, ...], name: RepositoryName) -> Look | None:
+        reached = await self.stand_of(name) if self.is_followed(name) else None
         try:
-            stored = await self.store.get(epoch, [entry_key(epoch, subject, name) for subject in subjects])
+            stored = await self.store.get(epoch, [entry_key(epoch, subject, name) for subject in subjects], reached)
             known = [
                 (None if entry is None else _parsed(entry)) or await self._begun(epoch, subject, name, entry)
                 for subject, entry in zip(subjects, stored, strict=True)
@@ -210,7 +197,9 @@ class UserPositions:
         except PositionsUnavailable as error:
             self.trust.note_trouble(str(error))
             return None
-        return Look(subjects=subjects, name=name, epoch=epoch, known=tuple(known))
+        advanced = entry_advanced(stored[-1], reached)
+        own = known[-1] if advanced is None or advanced == stored[-1] else parse_position(advanced)
+        return Look(subjects=subjects, name=name, epoch=epoch, known=tuple(known), left=(*known[:-1], own))
 
     async def _begun(self, epoch: str, subject: str, name: RepositoryName, stored: bytes | None) -> UserPosition:
         """An entry that was not there, or could not be read."""
@@ -220,12 +209,12 @@ class UserPositions:
         return found
 
     async def _keep_shown(self, look: Look, shown: Seen | None, epoch: str) -> None:
-        is_same, late = look.epoch == epoch, look.known_late(epoch)
+        is_same, left = look.epoch == epoch, look.left_in(epoch)
         for number, subject in enumerate(look.subjects):
             known = look.known[number] if is_same else None
             if subject != look.subjects[-1] and (known is None or known.seen is not None or shown is None):
                 continue  # an application's position grows by what it sees itself
-            await self._shown(epoch, subject, look.name, known, shown, likely=late[number] if late else known)
+            await self._shown(epoch, subject, look.name, known, shown, likely=left[number] if left else None)
 
     async def _keep_told(self, subject: str, told: Sequence[tuple[RepositoryName, Seen]], epoch: str) -> None:
         await asyncio.gather(*(self._shown(epoch, subject, name, None, seen) for name, seen in told))
@@ -425,7 +414,10 @@ def open_positions(
 
     async def stand_of(name: RepositoryName) -> Seen | None:
         key = records.last_known_key(name)
-        state = None if key is None else await load(key)
+        try:
+            state = None if key is None else await load(key)
+        except MeshError:  # the read finds the same, and goes elsewhere
+            return None
         return None if key is None or state is None else Seen(key.repository, state.generation)
 
     return UserPositions(site=site, store=store, trust=trust, settings=settings, stand_of=stand_of)

@@ -237,8 +237,8 @@ class LateStore:
         return await self._store.swap(*arguments)
 
 
-@pytest.mark.parametrize(("likely", "swaps"), [(3, 3), (5, 1), (6, 1)])
-async def test_what_will_most_likely_be_shown_is_kept_while_it_is_read(
+@pytest.mark.parametrize(("likely", "swaps"), [(3, 1), (5, 0), (6, 0)])
+async def test_what_will_most_likely_be_shown_is_kept_by_the_look_itself(
     scene: tuple[FollowingTransport, Inner], likely: int, swaps: int
 ) -> None:
     transport, inner = scene
@@ -247,17 +247,10 @@ async def test_what_will_most_likely_be_shown_is_kept_while_it_is_read(
     store = LateStore(transport.positions.store)
     store.may_answer.set()
     transport.positions.store = store
-    read = inner.info_refs
-
-    async def read_when_that_is_kept(*arguments: Any) -> TransportReply:
-        await transport.positions.site.supervisor.drain("position-show")
-        assert store.asked == ["get", "swap"]
-        return await read(*arguments)
-
-    inner.info_refs = read_when_that_is_kept  # type: ignore[method-assign]
     assert await fetch(transport) == 5
-    assert store.asked.count("swap") == swaps
-    inner.info_refs, inner.stands_at, inner.generation = read, None, 7  # type: ignore[method-assign]
+    assert store.asked == ["get", *["swap"] * swaps]
+    assert levels(inner)[-1] == (ConsistencyLevel.AT_LEAST, 1), "other replicas need not have come so far"
+    inner.stands_at, inner.generation = None, 7
     assert await fetch(transport) == 7
     assert levels(inner)[-1] == (ConsistencyLevel.AT_LEAST, max(5, likely))
 
