@@ -137,9 +137,9 @@ class BackupRun:
             )
         self.id = new_backup_id(begun_ms, self.entropy.new_id(), "" if last is None else last.id)
         self._pace = Pace(self.clock, self.options.bytes_per_s_max)
-        standings = await self.source.standings()
+        listing = await self.source.list_repositories()
         before = await self._load(library, last)
-        lines, not_saved = await self._save_all(standings, before)
+        lines, not_saved = await self._save_all(listing, before)
         cluster = await self._put_json(CLUSTER, await self.source.describe(), None if last is None else last.cluster)
         audit = await self._save_audit(library, () if last is None else last.audit)
         repositories = await self._put(
@@ -187,17 +187,17 @@ class BackupRun:
         return found
 
     async def _save_all(
-        self, standings: Sequence[backup_pb2.RepositoryStanding], before: dict[str, _Before]
+        self, listing: Sequence[backup_pb2.RepositoryStanding], before: dict[str, _Before]
     ) -> tuple[list[bytes], list[NotSaved]]:
         """A line for each repository that there is something of, by id; and those whose newest state is missing."""
         lines: dict[str, bytes] = {}
         changed = []
-        for standing in standings:
-            known = before.get(standing.id)
-            if known is not None and known.is_believed and _is_same(known.raw, standing):
-                lines[standing.id] = known.line
+        for listed in listing:
+            known = before.get(listed.id)
+            if known is not None and known.is_believed and _is_same(known.raw, listed):
+                lines[listed.id] = known.line
             else:
-                changed.append(standing)
+                changed.append(listed)
         self.read = len(changed)
         batch = _Batch(run=self, before=before, lines=lines)
         for look in range(LOOKS):
@@ -206,27 +206,27 @@ class BackupRun:
             if not batch.gone:
                 break
             if look < LOOKS - 1:  # deleted, or renamed
-                changed = [one for one in await self.source.standings() if one.id in batch.gone]
+                changed = [one for one in await self.source.list_repositories() if one.id in batch.gone]
                 batch.gone.clear()
         return [lines[key] for key in sorted(lines)], sorted(batch.not_saved, key=lambda one: one.name)
 
     async def save(
-        self, standing: backup_pb2.RepositoryStanding, old: SavedRepository | None, root: SavedRepository | None
+        self, listed: backup_pb2.RepositoryStanding, old: SavedRepository | None, root: SavedRepository | None
     ) -> SavedRepository:
         """The repository with its newest state. Where a new beginning is due, a fork begins with what its `root` has."""
-        if old is not None and _stands_at(old.last, standing):
-            return _saved(standing, old.parts)  # only its name, or what is configured for it, is another
+        if old is not None and _stands_at(old.last, listed):
+            return _saved(listed, old.parts)  # only its name, or what is configured for it, is another
         known, before = await self._known(old), () if old is None else old.parts
         if not known and root is not None:
             known, before = await self._known(root), root.parts
         for attempt in range(ATTEMPTS):
             try:
-                part, is_incremental = await self._read(standing, known)
+                part, is_incremental = await self._read(listed, known)
             except (PeerUnavailable, Corrupt):  # the next answer comes from another replica
                 if attempt == ATTEMPTS - 1:
                     raise
             else:
-                return _saved(standing, (*before, part) if is_incremental and part.file else (part,))
+                return _saved(listed, (*before, part) if is_incremental and part.file else (part,))
         raise AssertionError("the last attempt returns or raises")
 
     async def _known(self, old: SavedRepository | None) -> Sequence[str]:
@@ -242,15 +242,15 @@ class BackupRun:
         branches_first = sorted(references, key=lambda name: not name.startswith("refs/heads/"))
         return list(dict.fromkeys(references[name] for name in branches_first))[:KNOWN_MAX]
 
-    async def _read(self, standing: backup_pb2.RepositoryStanding, known: Sequence[str]) -> tuple[StoredPart, bool]:
+    async def _read(self, listed: backup_pb2.RepositoryStanding, known: Sequence[str]) -> tuple[StoredPart, bool]:
         """Store what is new of a repository. Raises RepositoryNotFound where another one has its name by now."""
-        async with aclosing(self.source.read(standing.name, known)) as answers:  # type: ignore[type-var]
+        async with aclosing(self.source.read(listed.name, known)) as answers:  # type: ignore[type-var]
             first = await anext(answers)
             generation = first.position.generation
-            if first.position.repository_id != standing.id:
-                raise RepositoryNotFound("the name leads to another repository by now", name=standing.name)
+            if first.position.repository_id != listed.id:
+                raise RepositoryNotFound("the name leads to another repository by now", name=listed.name)
             tap = BundleTap()
-            file = f"{REPOSITORIES}{standing.id[:2]}/{standing.id}/{generation}-{self.id}.bundle"
+            file = f"{REPOSITORIES}{listed.id[:2]}/{listed.id}/{generation}-{self.id}.bundle"
 
             async def passed_on() -> AsyncIterator[bytes]:
                 async for answer in answers:
@@ -264,10 +264,10 @@ class BackupRun:
                 await self.storage.put(file, _joined(beginning, data))
         self.written += tap.size
         digest = refs_digest(tap.references, first.head)
-        if generation == standing.generation and digest != standing.refs_digest:
+        if generation == listed.generation and digest != listed.refs_digest:
             raise Corrupt("the replica's references are not those that were published", node=first.position.node)
         part = StoredPart(
-            repository=standing.id,
+            repository=listed.id,
             generation=generation,
             refs_digest=digest,
             head=first.head,
@@ -326,21 +326,21 @@ class _Batch:
     _noted_bytes: int = 0
     _notes: int = 0
 
-    async def save(self, standings: Sequence[backup_pb2.RepositoryStanding]) -> None:
+    async def save(self, listing: Sequence[backup_pb2.RepositoryStanding]) -> None:
         """Save these. Raises StorageFailed, PeerUnavailable."""
-        await for_each(standings, self._save, at_once=self.run.options.at_once)
+        await for_each(listing, self._save, at_once=self.run.options.at_once)
 
-    async def _save(self, standing: backup_pb2.RepositoryStanding) -> None:
-        before = self.before.get(standing.id)
+    async def _save(self, listed: backup_pb2.RepositoryStanding) -> None:
+        before = self.before.get(listed.id)
         old = _decoded(before)
         base = None if before is None or not before.is_believed else old
         try:
-            saved: SavedRepository | None = await self.run.save(standing, base, self._root(standing))
+            saved: SavedRepository | None = await self.run.save(listed, base, self._root(listed))
             self._silent = 0
         except StorageFailed:
             raise
         except RepositoryNotFound:
-            self.gone.add(standing.id)
+            self.gone.add(listed.id)
             return
         except MeshError as error:
             self._silent = self._silent + 1 if isinstance(error, PeerUnavailable) else 0
@@ -348,18 +348,18 @@ class _Batch:
                 raise
             kept = 0 if old is None else old.last.generation
             reason = str(error)[:500]
-            self.not_saved.append(NotSaved(id=standing.id, name=standing.name, reason=reason, kept_generation=kept))
-            self._kept.add(standing.id)
+            self.not_saved.append(NotSaved(id=listed.id, name=listed.name, reason=reason, kept_generation=kept))
+            self._kept.add(listed.id)
             saved = old
         if saved is not None:
-            line = self.lines[standing.id] = encode_repository(saved)
+            line = self.lines[listed.id] = encode_repository(saved)
             await self._note(line)
 
-    def _root(self, standing: backup_pb2.RepositoryStanding) -> SavedRepository | None:
+    def _root(self, listed: backup_pb2.RepositoryStanding) -> SavedRepository | None:
         """What is saved of a fork's oldest ancestor; None where the fork is to stand on nothing, or is none."""
-        line = self.lines.get(standing.fork_root_id)
-        is_own = standing.fork_root_id == standing.id
-        if line is None or is_own or standing.fork_root_id in self._kept or standing.name in self.run.options.anew:
+        line = self.lines.get(listed.fork_root_id)
+        is_own = listed.fork_root_id == listed.id
+        if line is None or is_own or listed.fork_root_id in self._kept or listed.name in self.run.options.anew:
             return None
         return decode_repository(line, LISTS)
 
@@ -381,20 +381,20 @@ def _take(found: dict[str, _Before], data: bytes) -> None:
             log.warning("backup_line_damaged", extra={"error": str(error)})  # that repository is read again
 
 
-def _is_same(raw: Any, standing: backup_pb2.RepositoryStanding) -> bool:
+def _is_same(raw: Any, listed: backup_pb2.RepositoryStanding) -> bool:
     """Whether a line says all that there is to say of a repository now."""
     last = raw["parts"][-1]
     return bool(
-        last["generation"] == standing.generation
-        and last["refs_digest"] == standing.refs_digest
-        and raw["name"] == standing.name
-        and raw["replication_factor"] == standing.replication_factor
-        and raw["config"] == standing.config
+        last["generation"] == listed.generation
+        and last["refs_digest"] == listed.refs_digest
+        and raw["name"] == listed.name
+        and raw["replication_factor"] == listed.replication_factor
+        and raw["config"] == listed.config
     )
 
 
-def _stands_at(part: StoredPart, standing: backup_pb2.RepositoryStanding) -> bool:
-    return part.generation == standing.generation and part.refs_digest == standing.refs_digest
+def _stands_at(part: StoredPart, listed: backup_pb2.RepositoryStanding) -> bool:
+    return part.generation == listed.generation and part.refs_digest == listed.refs_digest
 
 
 def _decoded(before: _Before | None) -> SavedRepository | None:
@@ -407,15 +407,15 @@ def _decoded(before: _Before | None) -> SavedRepository | None:
         return None
 
 
-def _saved(standing: backup_pb2.RepositoryStanding, parts: tuple[StoredPart, ...]) -> SavedRepository:
+def _saved(listed: backup_pb2.RepositoryStanding, parts: tuple[StoredPart, ...]) -> SavedRepository:
     return SavedRepository(
-        id=RepositoryId(standing.id),
-        name=RepositoryName(standing.name),
-        object_format="sha256" if standing.object_format == common_pb2.OBJECT_FORMAT_SHA256 else "sha1",
-        fork_parent=standing.fork_parent_id,
-        replication_factor=standing.replication_factor,
-        head_chosen=standing.head_chosen,
-        config=dict(standing.config),
+        id=RepositoryId(listed.id),
+        name=RepositoryName(listed.name),
+        object_format="sha256" if listed.object_format == common_pb2.OBJECT_FORMAT_SHA256 else "sha1",
+        fork_parent=listed.fork_parent_id,
+        replication_factor=listed.replication_factor,
+        head_chosen=listed.head_chosen,
+        config=dict(listed.config),
         parts=parts,
     )
 

@@ -98,7 +98,7 @@ class Restorer:
         """
         library = Library(self.storage)
         repositories = await library.repositories(manifest)
-        taken = {standing.name for standing in await self.source.standings()}
+        taken = {listed.name for listed in await self.source.list_repositories()}
         if taken and not is_filling_up:
             raise StorageFailed(
                 "the cluster has repositories, and everything is restored into an empty one",

@@ -30,7 +30,7 @@ class Source(Protocol):
         """The cluster's id."""
         ...
 
-    async def standings(self) -> Sequence[backup_pb2.RepositoryStanding]:
+    async def list_repositories(self) -> Sequence[backup_pb2.RepositoryStanding]:
         """All repositories, without their content."""
         ...
 
@@ -55,7 +55,7 @@ class ClusterSource:
     ) -> None:
         """Must be made inside a loop, and closed."""
         self._nodes = Nodes(nodes, signer, credentials, has_sessions=True)
-        caller = Caller(self._nodes, Positions(ReadLevel.VERIFIED))
+        caller = Caller(self._nodes, Positions(ReadLevel.VERIFIED), is_routing=True)
         self.backup = services.BackupService(caller)
         self.cluster = services.ClusterService(caller)
         self.repository = services.RepositoryService(caller)
@@ -68,14 +68,13 @@ class ClusterSource:
         """The cluster's id."""
         return (await self.cluster.get_status(cluster_pb2.GetStatusRequest())).cluster_id
 
-    async def standings(self) -> list[backup_pb2.RepositoryStanding]:
+    async def list_repositories(self) -> list[backup_pb2.RepositoryStanding]:
         """All repositories, by id."""
         pages = self.backup.list_standings(backup_pb2.ListStandingsRequest())
         return [repository async for page in pages for repository in page.repositories]
 
     def read(self, name: str, known: Sequence[str]) -> AsyncIterator[backup_pb2.ReadRepositoryResponse]:
-        """One repository without what `known` lead to. Nodes are asked in turns."""
-        self._nodes.put_last(next(self._nodes.in_order()))
+        """One repository without what `known` lead to."""
         return self.backup.read_repository(backup_pb2.ReadRepositoryRequest(repository=name, known_oids=known))
 
     async def describe(self) -> dict[str, Any]:

@@ -15,6 +15,7 @@ import random
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
@@ -65,7 +66,9 @@ class Method:
 class Caller:
     """Signed calls with the retries that are safe."""
 
-    def __init__(self, nodes: Nodes, positions: Positions) -> None:
+    def __init__(self, nodes: Nodes, positions: Positions, *, is_routing: bool = False) -> None:
+        """`is_routing`: as of `MeshClient`."""
+        self._is_routing = is_routing
         self._nodes = nodes
         self._positions = positions
 
@@ -122,7 +125,7 @@ class Caller:
         """A long answer, message by message; another node is asked only before the first. Raises MeshError."""
         prepared = self._prepared(method, request) if isinstance(request, Message) else None
         has_begun = may_have_written = False
-        attempts = _Attempts(self._nodes, timeout_ms)
+        attempts = self._attempts(method, prepared, timeout_ms)
         async for channel, left_ms in attempts:
             sent = _first_of(request) if prepared is None else prepared.SerializeToString()
             try:
@@ -153,7 +156,7 @@ class Caller:
         *,
         may_repeat: Callable[[], bool] = lambda: True,
     ) -> T:
-        attempts = _Attempts(self._nodes, timeout_ms)
+        attempts = self._attempts(method, prepared, timeout_ms)
         may_have_written = False
         async for channel, left_ms in attempts:
             try:
@@ -169,6 +172,12 @@ class Caller:
             if prepared is not None:
                 self._soften(method, prepared, error)
         raise attempts.outcome(may_have_written=may_have_written)
+
+    def _attempts(self, method: Method, prepared: Message | None, timeout_ms: int) -> _Attempts:
+        if not self._is_routing or prepared is None or not method.name_field:
+            return _Attempts(self._nodes, self._nodes.in_order, timeout_ms)
+        name = getattr(_holder(method, prepared), method.name_field)
+        return _Attempts(self._nodes, partial(self._nodes.by_rank, name, is_write=method.is_write), timeout_ms)
 
     def _prepared(self, method: Method, request: Message) -> Message:
         """A copy of the request with what makes it safe to repeat and never answered from the past."""
@@ -231,7 +240,8 @@ class _Upload:
 class _Attempts:
     """Channels to ask, one after the other, each with the milliseconds it may take."""
 
-    def __init__(self, nodes: Nodes, timeout_ms: int) -> None:
+    def __init__(self, nodes: Nodes, order: Callable[[], Iterable[SignedChannel]], timeout_ms: int) -> None:
+        self._order = order
         self._nodes = nodes
         self._timeout_ms = timeout_ms
         self.last: MeshError | None = None
@@ -244,7 +254,7 @@ class _Attempts:
             if number:
                 left_s = max(expires_at - loop.time(), 0)
                 await asyncio.sleep(min(left_s, _pause_ms(number, self.last) / 1000))
-            for channel in self._nodes.in_order():
+            for channel in self._order():
                 left_ms = int((expires_at - loop.time()) * 1000)
                 if left_ms <= 0:
                     return

@@ -40,6 +40,7 @@ class MeshClient(AbstractAsyncContextManager["MeshClient"]):
         reads: ReadLevel = ReadLevel.VERIFIED,
         credentials: grpc.ChannelCredentials | None = None,
         has_sessions: bool = False,
+        is_routing: bool = False,
     ) -> None:
         """Prepare calls to `nodes` as `application`, whose public key the cluster knows; nothing is sent yet.
 
@@ -47,11 +48,14 @@ class MeshClient(AbstractAsyncContextManager["MeshClient"]):
 
         With `has_sessions` the client signs only its first read at each node and seals those after it with a key that the
         two agreed on then, which saves a short read a third of its time or more (docs/CLIENT.md). Writes are always signed.
+
+        With `is_routing` a write goes straight to the node that most likely leads it, and a read to another one; without, all
+        calls go to one node for as long as it answers.
         """
         signer = TokenSigner(application_issuer(application), key, SystemClock())
         self._nodes = Nodes(nodes, signer, credentials, has_sessions=has_sessions)
         self._positions = Positions(reads)
-        caller = Caller(self._nodes, self._positions)
+        caller = Caller(self._nodes, self._positions, is_routing=is_routing)
         self.repository = services.RepositoryService(caller)
         self.commit = services.CommitService(caller)
         self.ref = services.RefService(caller)

@@ -6,6 +6,7 @@ import json
 import random
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import Final
 from urllib.parse import urlsplit
 
 import grpc
@@ -20,7 +21,11 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.texts import read_text
 from meshnode.core.decoding import Fields
 from meshnode.core.formats import check_level
+from meshnode.core.placement import leader_rank
 from meshnode.engine.ground.system import SystemClock
+
+FAILED_MS: Final = 60_000
+"""How long a node that failed is asked last, whatever its rank."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -81,15 +86,27 @@ class Nodes:
         self._addresses = [(_target(address, credentials), _checked(address)) for address in addresses]
         random.shuffle(self._addresses)  # spreads clients over nodes
         self._channels: dict[NodeId, SignedChannel] = {}
+        self._failed_ms: dict[str, int] = {}
 
     def in_order(self) -> Iterator[SignedChannel]:
         """Every node's channel, those that failed last at the end."""
         for target, address in list(self._addresses):
             yield self._channel(target, address)
 
+    def by_rank(self, name: str, *, is_write: bool) -> Iterator[SignedChannel]:
+        """Every node's channel: whoever most likely leads the repository first for a write, last for a read. Those that failed
+        lately come behind all others.
+        """
+        since_ms = self._clock.monotonic_ms() - FAILED_MS
+        ranked = sorted(self._addresses, key=lambda entry: leader_rank(name, entry[1].node), reverse=not is_write)
+        ranked.sort(key=lambda entry: self._failed_ms.get(entry[1].node, since_ms) > since_ms)
+        for target, address in ranked:
+            yield self._channel(target, address)
+
     def put_last(self, channel: SignedChannel) -> None:
         """Ask this one after all others next time."""
         node = self.node_of(channel)
+        self._failed_ms[node] = self._clock.monotonic_ms()
         self._addresses.sort(key=lambda entry: entry[1].node == node)
 
     def node_of(self, channel: SignedChannel) -> NodeId:

@@ -1,4 +1,4 @@
-"""Decides which nodes hold a partition when a cluster is made.
+"""Decides which nodes hold a partition when a cluster is made, and which of them leads a repository's writes.
 
 Weighted rendezvous hashing: every (partition, node) pair has a draw of its own, the lowest draw for its weight
 wins. A node that comes or goes moves only the partitions it wins or held; the others keep their draws.
@@ -100,3 +100,8 @@ def _log2(number: int) -> int:
         mantissa >>= bit
         result = (result << 1) | bit
     return result
+
+
+def leader_rank(name: str, node: str) -> bytes:
+    """Sorts nodes in the same way for everyone, and in another one for each repository's name: the first leads writes."""
+    return hashlib.sha256(f"{name}\0{node}".encode()).digest()

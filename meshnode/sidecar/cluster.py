@@ -66,6 +66,7 @@ class Cluster:
             application=access.application,
             credentials=access.credentials,
             has_sessions=True,
+            is_routing=True,
         )
         signer = TokenSigner(application_issuer(access.application), access.key, clock)
         self._channels: dict[NodeId, SignedChannel] = {

@@ -12,7 +12,6 @@ writes, unless it is this one and has led none lately.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable, Iterable
 from dataclasses import field
 from typing import Final
@@ -23,6 +22,7 @@ from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ReadSettings
 from meshnode.core.partition import Partition
+from meshnode.core.placement import leader_rank
 from meshnode.core.record import Record, consistent_nodes
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
@@ -84,7 +84,7 @@ class CandidateRouter:
     def likely_leader(self, name: RepositoryName) -> NodeId | None:
         """Who leads writes of the repository as long as its replica is consistent; None where nobody has looked it up here."""
         placed = self._last_known_place(name)
-        return None if placed is None else min(placed.replicas, key=lambda node: _rank(name, node), default=None)
+        return None if placed is None else min(placed.replicas, key=lambda node: leader_rank(name, node), default=None)
 
     def note_led(self, repository: RepositoryId) -> None:
         """This node leads a write of the repository just now."""
@@ -162,7 +162,7 @@ class CandidateRouter:
             if record is None
             else consistent_nodes(record, self.membership.partition(record.partition))
         )
-        ranked = sorted(nodes, key=lambda node: _rank(name, node))
+        ranked = sorted(nodes, key=lambda node: leader_rank(name, node))
         candidates = self.membership.ordered(ranked)
         if not candidates:
             raise ReadOnly("no consistent replica is online to lead the write; try again")
@@ -184,8 +184,3 @@ class CandidateRouter:
     def _is_own_in_trouble(self, key: ReplicaKey) -> bool:
         """Whether others may have what this node's replica lacks: objects, or what is published."""
         return any(self.activity.trouble_of(key, trouble) for trouble in (Trouble.DAMAGED, Trouble.BLOCKED))
-
-
-def _rank(name: RepositoryName, node: NodeId) -> bytes:
-    """Sorts nodes in the same way for everyone, and in another one for each name: the first leads writes."""
-    return hashlib.sha256(f"{name}\0{node}".encode()).digest()

@@ -34,7 +34,7 @@ class Repository:
         lines = git(self.path, "for-each-ref", "--format=%(objectname) %(refname)").decode().splitlines()
         return {RefName(name): RefValue(oid) for oid, name in (line.split(" ") for line in lines)}
 
-    def standing(self) -> backup_pb2.RepositoryStanding:
+    def listed(self) -> backup_pb2.RepositoryStanding:
         return backup_pb2.RepositoryStanding(
             id=self.id,
             name=self.name,
@@ -99,8 +99,8 @@ class FakeCluster:
     async def id(self) -> str:
         return CLUSTER_ID
 
-    async def standings(self) -> list[backup_pb2.RepositoryStanding]:
-        return [one.standing() for one in sorted(self.repositories.values(), key=lambda one: one.id)]
+    async def list_repositories(self) -> list[backup_pb2.RepositoryStanding]:
+        return [one.listed() for one in sorted(self.repositories.values(), key=lambda one: one.id)]
 
     async def read(self, name: str, known: Sequence[str]) -> AsyncIterator[backup_pb2.ReadRepositoryResponse]:
         self.reads.append(name)

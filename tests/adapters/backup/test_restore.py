@@ -49,7 +49,7 @@ class NewCluster:
     async def _set_repository_factor(self, _: Any) -> None:
         raise InvalidRequest("too few nodes for the replication factor")
 
-    async def standings(self) -> list[backup_pb2.RepositoryStanding]:
+    async def list_repositories(self) -> list[backup_pb2.RepositoryStanding]:
         return [backup_pb2.RepositoryStanding(name=name) for name in self.bundles]
 
     async def create_from_bundle(self, messages: AsyncIterator[Any]) -> repository_pb2.CreateResponse:

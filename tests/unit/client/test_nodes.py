@@ -11,6 +11,7 @@ from meshnode.auth.registry import application_issuer
 from meshnode.auth.tokens import TokenSigner
 from meshnode.base.errors import InvalidRequest
 from meshnode.client.nodes import NodeAddress, Nodes, read_cluster_file
+from meshnode.core.placement import leader_rank
 from meshnode.engine.ground.system import SystemClock
 from tests.unit.rpc.harness import key_of
 
@@ -52,3 +53,20 @@ def test_a_cluster_file_is_read_for_nodes_that_speak_tls_too(tmp_path: Path) -> 
         "http://node1:7777",
         "https://node1:7777",
     ]
+
+
+async def test_writes_go_to_the_likely_leader_and_reads_to_others_unless_these_failed() -> None:
+    addresses = [
+        NodeAddress(node=node, url="http://127.0.0.1:7777", public_key=key_of("n1").public_pem)
+        for node in ("n1", "n2", "n3")
+    ]
+    nodes = Nodes(addresses, TokenSigner(application_issuer("ci"), key_of("ci"), SystemClock()))
+    first, second, third = sorted(("n1", "n2", "n3"), key=lambda node: leader_rank("a/b", node))
+
+    def asked(*, is_write):
+        return [nodes.node_of(channel) for channel in nodes.by_rank("a/b", is_write=is_write)]
+
+    assert (asked(is_write=True), asked(is_write=False)) == ([first, second, third], [third, second, first])
+    nodes.put_last(next(nodes.by_rank("a/b", is_write=True)))
+    assert asked(is_write=True) == [second, third, first]
+    await nodes.close()
