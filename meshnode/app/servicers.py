@@ -8,6 +8,7 @@ from meshnode.auth.invitations import CatalogAccess
 from meshnode.engine.ground.system import SystemEntropy
 from meshnode.engine.orders.applications import ApplicationOrders
 from meshnode.engine.orders.avoidance import AvoidOrders
+from meshnode.engine.orders.backup_throttle import BackupThrottle
 from meshnode.engine.orders.joining import Joining
 from meshnode.engine.orders.repository_listing import RepositoryListing
 from meshnode.engine.orders.settings_orders import SettingsOrders
@@ -121,7 +122,8 @@ def make_servicers(parts: NodeParts) -> dict[str, object]:
 def _make_backups(parts: NodeParts, git_api: GitApi) -> BackupServicer:
     engine = parts.engine
     return BackupServicer(
-        standings=RepositoryListing(catalog=engine.world.catalog, membership=engine.membership),
+        throttle=BackupThrottle(clock=parts.clock, activity=engine.activity, settings=parts.config.backup),
+        listing=RepositoryListing(catalog=engine.world.catalog, membership=engine.membership),
         object_reads=git_api.object_reads,
         objects=git_api.object_reads.objects,
         contents=git_api.contents,

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
 from meshnode.backup.storage import FileMissing, StorageFailed, StoredFile
+from meshnode.git.disk import durable
 from meshnode.git.disk.files import finish_once_begun
 
 P = ParamSpec("P")
@@ -140,6 +141,7 @@ class _NewFile:
             left = memoryview(chunk)
             while left:
                 left = left[os.write(self._file, left) :]
+        durable.begin_sync(self._file, self._path, 0, 0)  # all at the end would keep the disk from everybody else
 
     def finish(self, chunks: Sequence[bytes], path: Path, root: Path) -> None:
         """Write the rest, and give it its name when all of it is durable."""

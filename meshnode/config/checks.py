@@ -69,6 +69,7 @@ RANGES: Final[dict[str, tuple[int, int]]] = {
     "backup.interval_ms": (0, 90 * _DAY_MS),
     "backup.keep_ms": (0, 3_660 * _DAY_MS),
     "backup.bytes_per_s_max": (0, 1 << 40),
+    "backup.pause_ms": (0, 10_000),
     "backup.sample": (0, 10_000),
     "reads.avoid_ms": (0, 3_600_000),
 }

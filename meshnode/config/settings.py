@@ -262,6 +262,8 @@ class BackupSettings:
     """How long backups are kept, 30 days; 0 means for ever."""
     bytes_per_s_max: int = 20 << 20
     """Average rate at which repositories are read, as that of scrubs; 0 means no bound."""
+    pause_ms: int = 500
+    """While a node takes writes, it rests so long after each repository and each 8 MiB that it gives a backup; 0 means never."""
     sample: int = 5
     """Repositories that are restored from each backup by git and compared, to see that it is good."""
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from meshnode.client import MeshClient, load_private_key, read_cluster_file
@@ -46,17 +46,18 @@ def measure(bench: Bench) -> None:
             return back_up(bench.work / f"backup-{number}")
 
         def clones(number: int) -> float:
+            """A fifth of them each time, counted up to all."""
             place = bench.work / f"clones-{number}"
-            return sum(
+            return 5 * sum(
                 seconds_of_git("clone", "--quiet", "--mirror", cluster.url(1, f"{_SMALL}-{one}"), str(place / str(one)))
-                for one in range(many)
+                for one in range(number, many, 5)
             )
 
         ours, theirs = interleave({"backup create": anew, "git clone --mirror": clones}, rounds=bench.rounds(3))
         bench.table.add(Row(f"{many:,} small repositories, all", ours, theirs, "at most 1/5"))
 
         target = bench.work / "backup-0"
-        busy, idle = _pushes(bench, cluster.url(1, "backup/pushed"), lambda: anew(100))
+        busy, idle = _pushes(bench, cluster.url(1, "backup/pushed"), data)
         bench.table.add(Row("a push while a backup is made", busy, idle, "at most 1.1x"))
 
         with running_cluster(bench.work / "restored", nodes=1) as other:
@@ -119,7 +120,9 @@ def _create(data: Path, bundle: bytes, numbers: Iterable[int]) -> None:
     async def run() -> None:
         key = load_private_key(data / "operator.pem")
         left = iter(numbers)
-        async with MeshClient(read_cluster_file(data / "cluster.json"), key=key, application="operator") as mesh:
+        async with MeshClient(
+            read_cluster_file(data / "cluster.json"), key=key, application="operator", is_routing=True
+        ) as mesh:
 
             async def work() -> None:
                 for number in left:
@@ -132,9 +135,8 @@ def _create(data: Path, bundle: bytes, numbers: Iterable[int]) -> None:
     asyncio.run(run())
 
 
-def _pushes(bench: Bench, url: str, work: object) -> tuple[Series, Series]:
-    """Pushes of one commit while `work` is done again and again, and with nothing else going on."""
-    assert callable(work)
+def _pushes(bench: Bench, url: str, data: Path) -> tuple[Series, Series]:
+    """Pushes of one commit beside a full backup, which is stopped and let go on by turns."""
     clone = bench.work / "pushed"
     git("init", "--quiet", "--initial-branch=main", str(clone))
     taken: dict[str, list[float]] = {"with a backup": [], "without": []}
@@ -145,15 +147,20 @@ def _pushes(bench: Bench, url: str, work: object) -> tuple[Series, Series]:
         git("commit", "--quiet", "--allow-empty", "-m", "more", cwd=clone)
         return seconds_of_git("push", "--quiet", url, "main", cwd=clone)
 
-    with ThreadPoolExecutor(1) as pool:
-        for number in range(bench.rounds(4)):
-            taken["without"] += [push() for _ in range(10)]
-            shutil.rmtree(bench.work / "backup-100", ignore_errors=True)
-            running = pool.submit(work)
-            while not running.done():
-                taken["with a backup"].append(push())
-            running.result()
-            del number
+    target = bench.work / "backup-beside"
+    command = [sys.executable, "-m", "meshnode", "backup", "create", str(target), "--data", str(data)]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as backup:
+        try:
+            while backup.poll() is None and not (target / "repositories").exists():
+                push()
+            for _ in range(bench.rounds(10)):
+                for way, number in zip(taken, (signal.SIGCONT, signal.SIGSTOP), strict=True):
+                    backup.send_signal(number)
+                    taken[way] += [push() for _ in range(bench.rounds(10))]
+            if backup.poll() is not None:
+                raise RuntimeError("the backup ended before the pushes beside it")
+        finally:
+            backup.kill()
     busy, idle = (Series(name, seconds) for name, seconds in taken.items())
     return busy, idle
 

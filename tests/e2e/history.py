@@ -46,6 +46,9 @@ DEMO = Shape()
 def make_repository(path: Path, shape: Shape) -> Path:
     """Make a bare repository at `path` with a history of `shape`; returns `path`."""
     _git(path.parent, "init", "--quiet", "--bare", "--initial-branch=main", str(path))
+    if shape.noise_bytes > 1 << 20:  # git would look for deltas in it for minutes
+        _git(path, "config", "core.bigFileThreshold", "1m")
+        _git(path, "config", "core.compression", "0")
     with subprocess.Popen(
         ["git", "-C", str(path), "fast-import", "--quiet", "--done"], stdin=subprocess.PIPE, bufsize=1 << 20
     ) as importer:

@@ -23,6 +23,7 @@ class NodeActivity:
         self._is_started = False
         self._is_stopping = False
         self._resting_since_ms: int | None = None
+        self._written_ms: int | None = None
         self._counters: list[Callable[[], int]] = []
         self._work_counters: list[Callable[[], int]] = []
         self._repairs: dict[ReplicaKey, RepairProgress] = {}
@@ -106,6 +107,14 @@ class NodeActivity:
     def wait_for(self, counter: Callable[[], int]) -> None:
         """Call this node drained only where `counter` says 0: work of the kind that a draining node does not begin."""
         self._work_counters.append(counter)
+
+    def note_write(self) -> None:
+        """Note that this node takes part in a write just now."""
+        self._written_ms = self._clock.monotonic_ms()
+
+    def has_written_within(self, time_ms: int) -> bool:
+        """Whether it did so lately."""
+        return self._written_ms is not None and self._clock.monotonic_ms() - self._written_ms < time_ms
 
     def note_repair(self, progress: RepairProgress) -> None:
         """Show a repair's progress."""

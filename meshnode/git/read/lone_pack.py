@@ -52,9 +52,9 @@ async def read_pack(pack: BinaryIO, object_format: str) -> AsyncGenerator[bytes,
     def read() -> bytes:
         nonlocal held
         chunk = pack.read(CHUNK_BYTES)
-        known = held + chunk
+        known = memoryview(held + chunk)
         digest.update(known[: -digest.digest_size])
-        held = known[-digest.digest_size :]
+        held = bytes(known[-digest.digest_size :])
         return chunk
 
     with pack:

@@ -1,7 +1,7 @@
 """Serves BackupService: the list of all repositories, and each of them whole.
 
 bundle of a repository    its references at one generation, from a replica that leads no writes where there is one
-                          git stands back: nobody waits for a backup
+                          git stands back, and writes come first: nobody waits for a backup
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from meshnode.base.ids import (
 )
 from meshnode.base.iterators import closing
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.engine.orders.backup_throttle import BackupThrottle
 from meshnode.engine.orders.repository_listing import WORK, ListedRepository, RepositoryListing
 from meshnode.git.read.contents import GitContents
 from meshnode.ports import Consistency, ObjectKind, Objects, RefsSnapshot, Router
@@ -46,17 +47,18 @@ _BY_NAME: Final = Route("repository")
 class BackupServicer:
     """mesh.v1.BackupService."""
 
-    standings: RepositoryListing
+    listing: RepositoryListing
     object_reads: ObjectReads
     objects: Objects
     contents: GitContents
+    throttle: BackupThrottle
     streams: StreamForwarder
     """Asks the node that leads writes last: `FollowersFirst`."""
 
     async def list_standings(self, requests: AsyncIterator[pb.ListStandingsRequest], _: Call) -> AsyncIterator[Answer]:
         """Every repository, a page a message."""
         await first_message(requests)
-        async with closing(self.standings.pages()) as pages:
+        async with closing(self.listing.pages()) as pages:
             async for page in pages:
                 yield await in_background(WORK * len(page), _standings_message, page)
 
@@ -94,8 +96,8 @@ class BackupServicer:
                 is_everything=True,
                 niceness=NICENESS,
             )
-            async with closing(chunks):
-                async for chunk in chunks:
+            async with closing(self.throttle.paced(chunks)) as paced:
+                async for chunk in paced:
                     for start in range(0, len(chunk), CHUNK_BYTES_MAX):
                         yield pb.ReadRepositoryResponse(data=chunk[start : start + CHUNK_BYTES_MAX])
 

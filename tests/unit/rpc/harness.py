@@ -25,6 +25,7 @@ from meshnode.config.loading import parse_settings
 from meshnode.core.applications import Application, Role
 from meshnode.core.keys import RECORDS
 from meshnode.core.nodes import Node
+from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.entry_feed import EntryFeed
 from meshnode.engine.ground.health import ClusterHealth
 from meshnode.engine.ground.hot import HotCounter
@@ -36,6 +37,7 @@ from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.orders.applications import ApplicationOrders
 from meshnode.engine.orders.audit import AuditTrail
 from meshnode.engine.orders.avoidance import AvoidOrders
+from meshnode.engine.orders.backup_throttle import BackupThrottle
 from meshnode.engine.orders.backups import BackupReports
 from meshnode.engine.orders.joining import Joining
 from meshnode.engine.orders.repository_configs import RepositoryConfigs
@@ -271,7 +273,8 @@ class Site:
                 listings,
             ),
             "mesh.v1.BackupService": BackupServicer(
-                standings=RepositoryListing(catalog=self.catalog, membership=self.membership),
+                throttle=BackupThrottle(clock=self.clock, activity=NodeActivity(self.clock), settings=BackupSettings()),
+                listing=RepositoryListing(catalog=self.catalog, membership=self.membership),
                 object_reads=api.object_reads,
                 objects=api.object_reads.objects,
                 contents=api.contents,
