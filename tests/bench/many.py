@@ -1,13 +1,14 @@
 """Fills a stopped cluster with resting repositories: copies of one that was made through it, as if each had been created.
 
 Creating a hundred thousand takes an hour; this writes files and catalog entries as creates leave them, without their syncs.
-Files that no repository changes in place are links to the first one's.
+Files that no repository changes in place are links to a copy of the first one's: ext4 gives a file 65,000 names at most.
 """
 
 from __future__ import annotations
 
 import os
 import random
+import shutil
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -77,16 +78,23 @@ def _write_replicas(layout: Layout, template: Record, copies: Sequence[Record]) 
     source = layout.repository(template.key)
     found = sorted(source.rglob("*"))
     directories = [path.relative_to(source) for path in found if path.is_dir()]
-    same = [path for path in found if path.is_file() and str(path.relative_to(source)) not in CHANGED]
+    same = [
+        path.relative_to(source) for path in found if path.is_file() and str(path.relative_to(source)) not in CHANGED
+    ]
     state = decode_state((source / "mesh/state.json").read_bytes(), template.key)
     created = History(source / "mesh/history", 100).last()
     assert created is not None
+    first = layout.repository(copies[0].key)
     for one in copies:
-        target = layout.repositories / str(one.home) / one.repository
-        for directory in (Path(), *directories):
-            (target / directory).mkdir(parents=True, exist_ok=True)
-        for path in same:
-            os.link(path, target / path.relative_to(source))
+        target = layout.repository(one.key)
+        target.mkdir(parents=True)
+        for directory in directories:
+            os.mkdir(f"{target}/{directory}")  # noqa: PTH102 - millions of them
+        for name in same:
+            if one is copies[0]:
+                shutil.copy(source / name, target / name)
+            else:
+                os.link(f"{first}/{name}", f"{target}/{name}")
         key = ReplicaKey(one.home, one.repository)
         own_state = replace(state, key=key, name=one.name)
         (target / "mesh/state.json").write_bytes(encode_state(own_state))

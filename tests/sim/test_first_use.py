@@ -10,9 +10,10 @@ import pytest
 
 from meshnode.base.errors import MeshError
 from meshnode.base.ids import NodeId, PartitionId, RepositoryName
-from meshnode.core.keys import online_key, partition_key
+from meshnode.core.keys import online_key, partition_key, record_key
 from meshnode.core.nodes import decode_online
 from meshnode.core.partition import decode_partition, encode_partition
+from meshnode.core.record import encode_record
 from meshnode.core.targets import partition_with_target
 from meshnode.engine.replica.catalog_age import CatalogOlder
 from meshnode.engine.replica.first_look import FirstLook
@@ -266,5 +267,29 @@ def test_a_read_of_a_replica_that_was_not_looked_at_waits_for_the_look(looks: li
         view = await cluster.read_all("n3", RepositoryName(RESTING[9]))
         assert looks[0] == RESTING[9]
         assert view
+
+    play(story)
+
+
+def test_what_changes_does_not_wait_for_the_look_at_all_that_rests(looks, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("meshnode.engine.replica.sweep.KEYS_AT_ONCE", 1)
+
+    async def story(cluster: MemoryCluster) -> None:
+        await rest(cluster)
+        last = max([await cluster.record(name) for name in RESTING], key=lambda record: record.repository)
+
+        async def slowly(_call) -> None:
+            await cluster.clock.sleep(50)
+
+        cluster.hooks[NodeId("n3")] = slowly
+        await cluster.crash("n3")
+        engine = await cluster.restart("n3")
+        while not looks:
+            await cluster.clock.sleep(10)
+        listed = replace(last, inconsistent=frozenset({NodeId("n3")}))
+        await cluster.catalog.transact([], [Put(record_key(last.repository), encode_record(listed))])
+        await engine.sweeper.until_swept()
+        assert sorted(looks) == sorted(RESTING)
+        assert looks.index(last.name) < 4
 
     play(story)

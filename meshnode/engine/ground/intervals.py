@@ -12,6 +12,9 @@ LOOK_MS: Final = 2_000
 
 REST_MAX_MS: Final = 10_000
 """What takes long once is no reason to stay away for minutes."""
+MANY: Final = 500
+MANY_REST_FACTOR: Final = 600
+"""Quick scrubs, upkeep and sizes together take half a percent of the time."""
 
 
 async def rest(clock: Clock, factor: int, *, since_ms: int) -> None:
@@ -35,3 +38,10 @@ async def elapse(clock: Clock, interval_ms: Callable[[], int], *, since_ms: int 
             return
         is_first = False
         await clock.sleep(max(1, min(left_ms, LOOK_MS)))
+
+
+def rest_factor(usual: int, replicas: int) -> int:
+    """The factor for `rest` in a pass over all of a node's replicas. With very many a pass never ends before the next is due,
+    so it is what an idle node costs.
+    """
+    return usual if replicas <= MANY else MANY_REST_FACTOR

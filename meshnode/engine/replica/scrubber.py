@@ -29,7 +29,7 @@ from meshnode.config import ScrubSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.core.scrub import SOUND, Finding, Verdict, in_turn, judge_files, real_problems
 from meshnode.engine.ground.activity import NodeActivity
-from meshnode.engine.ground.intervals import LOOK_MS, elapse, rest
+from meshnode.engine.ground.intervals import LOOK_MS, elapse, rest, rest_factor
 from meshnode.engine.ground.queued_semaphore import QueuedSemaphore
 from meshnode.engine.ground.records import RecordAt, Records
 from meshnode.engine.ground.site import Site
@@ -159,11 +159,12 @@ class Scrubber:
         while True:
             began_ms = self._clock.monotonic_ms()
             try:
-                for key in await self._replicas.disk.store.list_replicas():
+                keys = await self._replicas.disk.store.list_replicas()
+                for key in keys:
                     is_in_use = self._activity.trouble_of(key, Trouble.DAMAGED) is not None
                     since_ms = self._clock.monotonic_ms()
                     await self._scrub_quietly(key, is_deep=is_in_use and self._may_look(key))
-                    await rest(self._clock, QUICK_REST_FACTOR, since_ms=since_ms)
+                    await rest(self._clock, rest_factor(QUICK_REST_FACTOR, len(keys)), since_ms=since_ms)
             except MeshError as error:
                 log.warning("scrub_ended_early", extra={"error": str(error)})
             await elapse(self._clock, interval_ms, since_ms=began_ms)

@@ -4,15 +4,18 @@
     this node has come to a partition's members -----+--> a moment later: record against replica --> settled, or repaired and
     everything, at the start, after a gap, once a day +                                             looked at again
 
-So a repository that rests costs nothing. A record that went back, or has vanished, has the catalog's age looked at.
+So a repository that rests costs nothing. A look at everything may take hours: it goes a page at a time, and what has changed or
+lists this node never waits for it. A record that went back, or has vanished, has the catalog's age looked at.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Final
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, NotFound
@@ -74,7 +77,10 @@ class Sweeper:
         self._is_read = False
         self._is_swept = asyncio.Event()
         self._open: dict[RepositoryId, None] = {}
-        """Repositories to be looked at."""
+        """Repositories to be looked at in the next sweep."""
+        self._resting: OrderedDict[RepositoryId, None] = OrderedDict()
+        """Repositories that nothing is known against, of which each sweep takes some."""
+        self._is_reading = False
         self._partitions: Mapping[PartitionId, Partition] = {}
         """Partitions as they were when this node's roles were looked at last."""
         self._seen = -1
@@ -93,12 +99,13 @@ class Sweeper:
 
     def restarted(self) -> None:
         """All records come again."""
+        self._is_reading = True
 
     def completed(self) -> None:
         """Every record has come; one that vanished meanwhile has not."""
         if self._is_read:
             self._on_read_again()
-        self._is_read = True
+        self._is_read, self._is_reading = True, False
 
     def took(self, key: str, value: bytes | None) -> None:
         """A record is there, has changed, or is gone."""
@@ -111,7 +118,8 @@ class Sweeper:
             record = decode_record(value)
             partition = self._membership.partitions().get(record.partition)
             if partition is None or self._site.own in partition.members:
-                self._open[record.repository] = None
+                is_resting = self._is_reading and self._site.own not in record.inconsistent
+                (self._resting if is_resting else self._open)[record.repository] = None
 
     def _note_roles(self) -> None:
         """Have everything looked at in partitions that this node has another role in than before."""
@@ -147,6 +155,8 @@ class Sweeper:
             began_ms = clock.monotonic_ms()
             try:
                 await self.sweep()
+                if self._resting:
+                    self.want_sweep()
             except CatalogUnavailable as error:
                 log.warning("sweep_postponed", extra={"error": str(error)})
             await rest(clock, REST_FACTOR, since_ms=began_ms)
@@ -156,12 +166,14 @@ class Sweeper:
         await self._is_swept.wait()
 
     async def sweep(self) -> int:
-        """Look at what has changed, or was not settled the last time; how many replicas are not settled.
+        """Look at what has changed, or was not settled the last time, and as many that rest; how many are not settled.
 
         A record or replica that cannot be read keeps none of the others from it.
         """
         self._note_roles()
-        waiting, is_all = list(self._open), self._is_read
+        for repository in list(islice(self._resting, max(KEYS_AT_ONCE, len(self._open)))):
+            self._open[repository] = self._resting.pop(repository)
+        waiting, is_all = list(self._open), self._is_read and not self._resting
         for start in range(0, len(waiting), KEYS_AT_ONCE):
             began_ms = self._site.clock.monotonic_ms()
             undone = dict.fromkeys(waiting[start : start + KEYS_AT_ONCE])

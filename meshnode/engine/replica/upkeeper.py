@@ -27,7 +27,7 @@ from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts, is_graph_due, is_urgent, may_run_beside, plan_combination, size_of
 from meshnode.engine.ground.activity import NodeActivity
-from meshnode.engine.ground.intervals import elapse, rest
+from meshnode.engine.ground.intervals import elapse, rest, rest_factor
 from meshnode.engine.ground.queued_semaphore import QueuedSemaphore
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.replicas import Replicas
@@ -88,6 +88,7 @@ class Upkeeper:
     def start(self) -> None:
         """Begin to look in the background, when the settings want it."""
         self.site.supervisor.keep("upkeep", self._run_forever)
+        self.site.supervisor.keep("upkeep-all", self._look_at_all_forever)
 
     def note_pack(self, key: ReplicaKey, *, is_everything: bool = False) -> None:
         """Count a pack that came to a replica; enough of them have it looked at. `is_everything`: it is a replica filled anew.
@@ -117,23 +118,33 @@ class Upkeeper:
     # ------------------------------------------------------------ when
 
     async def _run_forever(self) -> None:
-        all_due_ms = packs_min = 0
+        """Look at the replicas that packs have come to."""
         while True:
             await elapse(self.site.clock, lambda: self.settings.interval_ms)
-            keys = [*self._new.keys() | self._postponed]
+            await self._look_at([*self._new.keys() | self._postponed], REST_FACTOR)
+
+    async def _look_at_all_forever(self) -> None:
+        """Look at those that rest too, once a day and when the settings want fewer packs. That may take all day."""
+        due_ms = packs_min = 0
+        while True:
+            await elapse(self.site.clock, lambda: self.settings.interval_ms)
             now_ms = self.site.clock.monotonic_ms()
-            if now_ms >= all_due_ms or self.settings.packs_min != packs_min:
-                try:
-                    keys = await self.replicas.disk.store.list_replicas()
-                except MeshError as error:
-                    log.warning("upkeep_ended_early", extra={"error": str(error)})
-                    continue
-                all_due_ms, packs_min = now_ms + ALL_MS, self.settings.packs_min
-            for key in keys:
-                since_ms = self.site.clock.monotonic_ms()
-                self._new.pop(key, None)
-                await self._keep_up(key)
-                await rest(self.site.clock, REST_FACTOR, since_ms=since_ms)
+            if now_ms < due_ms and self.settings.packs_min == packs_min:
+                continue
+            try:
+                keys = await self.replicas.disk.store.list_replicas()
+            except MeshError as error:
+                log.warning("upkeep_ended_early", extra={"error": str(error)})
+                continue
+            due_ms, packs_min = now_ms + ALL_MS, self.settings.packs_min
+            await self._look_at(keys, rest_factor(REST_FACTOR, len(keys)))
+
+    async def _look_at(self, keys: list[ReplicaKey], factor: int) -> None:
+        for key in keys:
+            since_ms = self.site.clock.monotonic_ms()
+            self._new.pop(key, None)
+            await self._keep_up(key)
+            await rest(self.site.clock, factor, since_ms=since_ms)
 
     async def _keep_up(self, key: ReplicaKey) -> None:
         """Combine what is due of one replica; where another replica has the turn, a moment later."""

@@ -20,7 +20,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import RebalanceSettings
 from meshnode.core.control import NodeUsage, encode_usage
 from meshnode.core.keys import usage_key
-from meshnode.engine.ground.intervals import elapse, rest
+from meshnode.engine.ground.intervals import elapse, rest, rest_factor
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.replicas import Replicas
@@ -78,11 +78,12 @@ class UsageReporter:
         """Look at every replica on this node's disk. Raises OSError."""
         disk = self.replicas.disk
         sizes: Counter[PartitionId] = Counter()
-        for key in await disk.store.list_replicas():
+        keys = await disk.store.list_replicas()
+        for key in keys:
             since_ms = self.site.clock.monotonic_ms()
             with suppress(RepositoryNotFound):  # it has gone since they were listed
                 sizes[self.records.partition_of(key)] += await disk.reader.size_bytes(key)
-            await rest(self.site.clock, REST_FACTOR, since_ms=since_ms)
+            await rest(self.site.clock, rest_factor(REST_FACTOR, len(keys)), since_ms=since_ms)
         total, free = (0, 0) if self.disk_space is None else await asyncio.to_thread(self.disk_space)
         return NodeUsage(
             node=self.site.own,

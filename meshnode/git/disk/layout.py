@@ -26,6 +26,7 @@ Source: gitrepository-layout(5).
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import count
@@ -123,25 +124,24 @@ class Layout:
 
         One that may not be looked into is: whoever reads it next hears why.
         """
-        try:
-            return (self.mesh(key) / "state.json").exists()
-        except OSError:
-            return True
+        return _has_state(str(self.repository(key)))
 
     def list_keys(self) -> list[ReplicaKey]:
-        """Every replica, in order of partition and id. Names that are no ids are passed over."""
+        """Every replica, in order of partition and id. Names that are no ids are passed over.
+
+        There may be a hundred thousand, and several such lists at a time: no `Path` is made, and the lists share their ids.
+        """
         found: list[ReplicaKey] = []
-        for partition in _names(self.repositories):
-            if not partition.isdecimal():
-                continue
-            for name in _names(self.repositories / partition):
+        for number in sorted({int(name) for name in _names(self.repositories) if name.isdecimal()}):
+            partition = self.repositories / str(number)
+            for name in _names(partition):
                 try:
-                    key = ReplicaKey(parse_partition_id(int(partition)), parse_repository_id(name))
+                    key = ReplicaKey(parse_partition_id(number), parse_repository_id(sys.intern(name)))
                 except MeshError:
                     continue
-                if self.is_replica(key):
+                if _has_state(f"{partition}/{name}"):
                     found.append(key)
-        return sorted(found, key=lambda key: (key.home, key.repository))
+        return found
 
     def has_dependents(self, key: ReplicaKey) -> bool:
         """Whether another directory of this node shares the replica's objects through its alternates.
@@ -210,8 +210,16 @@ def object_format_of(repository: Path) -> str:
     return "sha256" if b"objectformat = sha256" in config else "sha1"
 
 
+def _has_state(repository: str) -> bool:
+    try:
+        os.stat(f"{repository}/mesh/state.json")  # noqa: PTH116 - see `list_keys`
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError | NotADirectoryError)
+    return True
+
+
 def _names(directory: Path) -> Iterator[str]:
     try:
-        yield from sorted(path.name for path in directory.iterdir())
+        yield from sorted(os.listdir(directory))  # noqa: PTH208 - names do
     except (FileNotFoundError, NotADirectoryError):
         return
