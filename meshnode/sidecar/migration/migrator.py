@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -181,13 +182,13 @@ class Migrator:
         """What may begin now."""
         control = self.table.control
         room = control.at_once - len(self._running)
-        waiting = [
+        waiting = (
             move
-            for move in self.table.moves.values()
-            if move.state in UNDER_WAY and move.name not in self._running and self._is_its_turn(move)
-        ]
-        waiting = [move for move in waiting if move.state is State.UNDOING or not control.is_paused]
-        return sorted(waiting, key=lambda move: move.order)[: max(0, room)]
+            for move in self.table.under_way.values()
+            if move.state is State.UNDOING or not control.is_paused
+            if move.name not in self._running and self._is_its_turn(move)
+        )
+        return list(islice(waiting, max(0, room)))
 
     def _is_its_turn(self, move: Move) -> bool:
         """Who borrows objects waits until the lender's copy is there, or will not be."""

@@ -90,8 +90,8 @@ class Switch:
                 digest = digest_of(wanted)
                 if await self._copier.digest(move.name) != digest:
                     await self._copier.bring(move.name, view, content)
-                if await self._copier.digest(move.name) != digest:
-                    raise RefConflict("the copy's references differ", refs=await self._difference(move, wanted))
+                    if await self._copier.digest(move.name) != digest:
+                        raise RefConflict("the copy's references differ", refs=await self._difference(move, wanted))
                 moved = replace(
                     move,
                     state=State.MOVED,

@@ -11,6 +11,7 @@ to the cluster.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, field
 from enum import Enum
@@ -94,13 +95,15 @@ class MoveTable:
         self._catalog = catalog
         self._clock = clock
         self.moves: dict[RepositoryName, Move] = {}
+        self.under_way: OrderedDict[RepositoryName, Move] = OrderedDict()
+        """Those of `moves` that something is still to be done for, by their turn."""
         self.control = Control()
 
     async def load(self) -> None:
         """Read what an earlier process has written. Raises CatalogUnavailable, Corrupt."""
-        for entry in await read_all(self._catalog, MOVES):
-            move = decode(entry.value, "migration entry", _parse_move, key=entry.key)
-            self.moves[move.name] = move
+        entries = await read_all(self._catalog, MOVES)
+        moves = [decode(entry.value, "migration entry", _parse_move, key=entry.key) for entry in entries]
+        self._believe(sorted(moves, key=lambda move: move.order))
         (control,) = await self._catalog.get([CONTROL])
         if control is not None:
             self.control = decode(control.value, "migration control", _parse_control)
@@ -115,7 +118,15 @@ class MoveTable:
         for start in range(0, len(moves), _WRITES_MAX):
             some = moves[start : start + _WRITES_MAX]
             await self._write([Put(MOVES + move.name, _encode(move)) for move in some])
-            self.moves.update((move.name, move) for move in some)
+            self._believe(some)
+
+    def _believe(self, moves: Iterable[Move]) -> None:
+        for move in moves:
+            self.moves[move.name] = self.under_way[move.name] = move
+            if move.state is State.UNDOING:  # whoever takes a move back waits for it
+                self.under_way.move_to_end(move.name, last=False)
+            elif move.state not in UNDER_WAY:
+                del self.under_way[move.name]
 
     async def set_control(self, control: Control) -> None:
         """Write down what holds for all. Raises CatalogUnavailable."""
