@@ -1,7 +1,7 @@
 """Prints what commands found: JSON for programs, tables and short lines for people.
 
 Rule: standard output carries the answer and nothing else; progress, facts and warnings go to standard error, so
-that `--json` can always be piped.
+that `--json` can always be piped. `rich` is imported where it draws: loading it is a good part of a short command's time.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
-from rich.console import Console
-from rich.table import Table
-from rich.text import Text
 
 from meshnode.auth.private_directory import find_exposure
 from meshnode.cli.outcome import printable
+
+if TYPE_CHECKING:
+    from rich.console import Console
 
 _WIDTH_UNBOUNDED: Final = 1_000
 """Into a pipe or a file, a cell is not folded."""
@@ -38,6 +38,9 @@ def print_table(
     if not rows:
         click.echo(empty, err=err)
         return
+    from rich.table import Table  # noqa: PLC0415
+    from rich.text import Text  # noqa: PLC0415
+
     table = Table(box=None, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
     for column in columns:
         table.add_column(column, overflow="fold")
@@ -68,9 +71,10 @@ def print_exposure(*directories: Path) -> None:
 @contextmanager
 def progress(label: str) -> Iterator[None]:
     """Show on a terminal that something long is under way; elsewhere print the label once."""
-    console = _console(sys.stderr)
-    if console.is_terminal:
-        with console.status(Text(label)):
+    if sys.stderr.isatty():
+        from rich.text import Text  # noqa: PLC0415
+
+        with _console(sys.stderr).status(Text(label)):
             yield
     else:
         print_note(label)
@@ -83,5 +87,7 @@ def yes_no(is_so: bool) -> str:
 
 
 def _console(stream: Any) -> Console:
+    from rich.console import Console  # noqa: PLC0415
+
     width = None if stream.isatty() else _WIDTH_UNBOUNDED
     return Console(file=stream, highlight=False, width=width)
