@@ -10,7 +10,9 @@ from pathlib import Path
 from meshnode.cli.root import _COMMANDS, cli
 from tests.forks import ENDING_S, ROOT, import_before_forks, run_fork
 
-import_before_forks(__name__, *(place.partition(":")[0] for place, _ in _COMMANDS.values()))
+import_before_forks(
+    __name__, "rich.console", "rich.table", *(place.partition(":")[0] for place, _ in _COMMANDS.values())
+)
 
 
 def run_command(

@@ -16,6 +16,7 @@ _NUMBERS = itertools.count(1)
 _LONG = (
     "test_operations_page.py",
     "test_containers.py",
+    "test_document_commands.py",
     "test_lost_catalog.py",
     "test_join.py",
     "test_faults.py",

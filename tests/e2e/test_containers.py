@@ -77,10 +77,12 @@ def test_a_push_without_a_token_is_refused(project: Compose, tmp_path: Path) -> 
 
 
 def test_a_stopped_container_ends_before_its_grace_period(project: Compose) -> None:
+    project.operator("node", "drain", "n2", "--wait", "60")
     project.compose("stop", "--timeout", "40", "node2")
     state = project.podman("inspect", "--format", "{{.State.ExitCode}}", project.container("node2")).strip()
     assert state == "0"
     project.compose("up", "--detach", "--no-deps", "node2")
+    project.operator("node", "enable", "n2")
     wait_ready(project, 2)
 
 
@@ -101,6 +103,7 @@ def test_a_node_joins_and_everything_comes_up_again(project: Compose) -> None:
         wait_ready(project, node)
     assert "4 nodes, 0 catalog keys written" in project.podman("logs", project.container("init"))
     assert "can look into" not in project.podman("logs", project.container("init"))
+    project.operator("cluster", "rebalance")
 
 
 def wait_ready(project: Compose, node: int) -> None:
