@@ -162,7 +162,10 @@ def list_names(target: Target, prefix: str, *, is_unhealthy: bool, is_deleted: b
         while True:
             request = repository_pb2.ListRequest(prefix=prefix, page_size=_PAGE, page_token=token)
             page = await client.call(_SERVICE + "List", request, repository_pb2.ListResponse)
-            names.extend(page.names)
+            if is_json:
+                names.extend(page.names)
+            elif page.names:  # as they come: there may be a hundred pages
+                click.echo("\n".join(page.names))
             if not page.next_page_token or page.next_page_token == token:
                 return names
             token = page.next_page_token
@@ -170,9 +173,6 @@ def list_names(target: Target, prefix: str, *, is_unhealthy: bool, is_deleted: b
     names = run_client(target, read)
     if is_json:
         print_json([{"name": name} for name in names])
-    else:
-        for name in names:
-            click.echo(name)
 
 
 @repo.command()
