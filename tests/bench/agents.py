@@ -195,7 +195,7 @@ def _file(chance: Random) -> GitObject:
 
 
 def _processor_s(bench: Bench) -> float:
-    """Of all nodes, with the processes that they have waited for."""
+    """Processor time of all nodes, with the processes that they have waited for."""
     spent = 0
     for node in bench.cluster.numbers:
         fields = Path(f"/proc/{bench.cluster.pid(node)}/stat").read_text().rpartition(")")[2].split()

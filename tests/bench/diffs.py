@@ -124,7 +124,7 @@ def _make_heavy(bench: Bench) -> None:
 
 
 async def _p99(address: str, bench: Bench) -> float:
-    """Of one call every 10 ms."""
+    """The 99th percentile of the seconds of one call every 10 ms."""
     async with grpc.aio.insecure_channel(address) as channel:
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(_HEALTH)
         body = health_pb2.HealthCheckRequest().SerializeToString()

@@ -21,11 +21,12 @@ from meshnode.core.record import Record, decode_record, encode_record
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.layout import Layout
 from meshnode.git.replica.history import History, _format_line
+from meshnode.git.replica.last_run import LastRunNotes
 from meshnode.git.replica.state import decode_state, encode_state
 from meshnode.ports import Put
 
 REPOSITORIES_AT_ONCE = 32
-"""Of one transaction: two entries each."""
+"""Repositories in one transaction: two entries each."""
 CHANGED = ("mesh/state.json", "mesh/history")
 
 
@@ -47,6 +48,8 @@ async def fill(data: Path, nodes: Sequence[Path], template: str, names: Sequence
             writes = [Put(keys.record_key(one.repository), encode_record(one)) for one in copies]
             writes += [Put(keys.name_key(one.name), one.repository.encode()) for one in copies]
             await catalog.transact([], writes)
+        for node in nodes:  # as if they had seen all of it
+            LastRunNotes(Layout(node)).note_revision(await catalog.transact([], []))
     finally:
         await catalog.close()
 

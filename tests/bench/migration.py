@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import shutil
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
+from random import Random
 
 from tests.bench.clients import seconds_of_git
 from tests.bench.measure import Row, Series, interleave
 from tests.bench.pushes import LARGE, LARGE_QUICK, TINY, new_commit
 from tests.bench.run import Bench
-from tests.e2e.cluster import git
+from tests.e2e.cluster import git, list_refs
 from tests.e2e.history import make_repository
 from tests.e2e.sidecar import Sidecar, running_sidecar
 
@@ -22,7 +25,8 @@ def measure(bench: Bench) -> None:
     small = make_repository(bench.work / "foreign-small.git", TINY)
     large = make_repository(bench.work / "foreign-large.git", LARGE_QUICK if bench.is_quick else LARGE)
     names = [f"small/r{number:04}" for number in range(60 if bench.is_quick else 1_000)]
-    for name in names:
+    used = [f"used/r{number:03}" for number in range(len(names) // 2)]
+    for name in (*names, *used):
         shutil.copytree(small, root / f"{name}.git")
     shutil.copytree(large, root / "large" / "one.git")
     shutil.copytree(small, root / "stays" / "here.git")
@@ -30,6 +34,7 @@ def measure(bench: Bench) -> None:
         _requests(bench, sidecar, small)
         sidecar.status()  # the first command waits for the process that all others are forks of
         _many(bench, sidecar, root, names)
+        _in_use(bench, sidecar, small, used)
         _large(bench, sidecar, root)
 
 
@@ -71,6 +76,42 @@ def _many(bench: Bench, sidecar: Sidecar, root: Path, names: list[str]) -> None:
             "at most 0.33x",
             note=f"pushes held {held_ms} ms at most",
         )
+    )
+
+
+def _in_use(bench: Bench, sidecar: Sidecar, source: Path, names: list[str]) -> None:
+    """One client clones any repository and pushes to it without a pause, another pushes to the same one twice a second."""
+    is_over, busy = threading.Event(), names[len(names) // 2]
+    codes: list[int] = []
+    acknowledged: dict[str, dict[str, str]] = {}
+
+    def work(among: list[str], pause_s: float) -> None:
+        chance = Random(len(among))
+        while not is_over.wait(pause_s):
+            name, word = chance.choice(among), f"{chance.getrandbits(64):x}"
+            commit, branch, url = new_commit(source, word), f"refs/heads/{word}", sidecar.url(name)
+            pushed = git("push", "--quiet", url, f"{commit}:{branch}", cwd=source, check=False)
+            codes.append(pushed.returncode)
+            if not pushed.returncode:
+                acknowledged.setdefault(name, {})[branch] = commit
+            if not pause_s:
+                codes.append(
+                    git("clone", "--quiet", "--bare", url, str(bench.work / "clones" / word), check=False).returncode
+                )
+
+    with ThreadPoolExecutor(2) as pool:
+        clients = [pool.submit(work, names, 0), pool.submit(work, [busy], 0.5)]
+        try:
+            seconds = _seconds_of_move(sidecar, *names)
+        finally:
+            is_over.set()
+    for client in clients:
+        client.result()
+    lost = sum(len(refs.items() - list_refs(bench.cluster.url(1, name)).items()) for name, refs in acknowledged.items())
+    held_ms = next(one["held_ms"] for one in sidecar.status()["repositories"] if one["name"] == busy)
+    note = f"{sum(map(bool, codes))} of {len(codes)} requests failed, {lost} pushes lost; those to the busy one held {held_ms} ms"
+    bench.table.add(
+        Row(f"move {len(names)} repositories in use", Series("migrate", [seconds]), None, "none; below 1 s", note)
     )
 
 

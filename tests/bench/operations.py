@@ -32,7 +32,7 @@ _AROUND = "around"
 _MOVED = "moved"
 _COPIED = "copied"
 _LINES_MIN = 20
-"""Of a file that several branches change."""
+"""Fewest lines of a file that several branches change."""
 
 
 def measure(bench: Bench) -> None:

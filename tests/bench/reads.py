@@ -53,9 +53,9 @@ class Way:
     seconds: list[float] = field(default_factory=list)
     counts: Counter[str] = field(default_factory=Counter)
     lines: list[dict[str, Any]] = field(default_factory=list)
-    """Of the access logs."""
+    """Lines of the access logs."""
     floor_ms: list[float] = field(default_factory=list)
-    """Of requests to Redis that ask for nothing, all the while."""
+    """Times of requests to Redis that ask for nothing, all the while."""
     catalog_reads: float = 0.0
     catalog_reads_otherwise: float = 0.0
     """In a turn, for pushes and what nodes agree on."""
@@ -92,7 +92,7 @@ class Way:
 
     @property
     def milliseconds(self) -> list[float]:
-        """Of each read."""
+        """The time of each read."""
         return [1_000 * one for one in self.seconds]
 
     @property
@@ -102,7 +102,7 @@ class Way:
 
     @property
     def processor_ms(self) -> float:
-        """Of nodes and what they ask, for each request."""
+        """Processor time of nodes and what they ask, for each request."""
         return 1_000 * self.processor_s / max(1, self.counts["reads"] + self.counts["pushes"])
 
     async def _ask_for_nothing(self, redis: RedisServer) -> None:
@@ -126,7 +126,7 @@ class Way:
         return total
 
     def _processor_s(self) -> float:
-        """Of all nodes and what they ask, with the processes that they have waited for."""
+        """Processor time of all nodes and what they ask, with the processes that they have waited for."""
         cluster = self.users.cluster
         pids = [cluster.pid(node) for node in cluster.numbers]
         pids += [server.process.pid for server in self.servers if server.process is not None]

@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import os
+import subprocess
+import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from meshnode.v1 import repository_pb2
+from meshnode.v1 import ref_pb2, repository_pb2
 from tests.bench.client import BenchClient
 from tests.bench.many import fill
 from tests.bench.measure import Row, Series
 from tests.bench.run import Bench
 from tests.e2e.cluster import Cluster, running_cluster
+from tests.e2e.command import run_program
 from tests.e2e.raw import send
 from tests.e2e.waiting import wait_until
 
@@ -47,7 +50,7 @@ class _Measured:
         self._count = count
 
     def run(self) -> None:
-        """Fill, rest, ask, restart, miss writes, create."""
+        """Fill; use the nodes while they still look at their replicas, which is the worst time; then let them rest."""
         cluster = self._cluster
         cluster.meshnode("repo", "create", TEMPLATE)
         cluster.wait_consistent(TEMPLATE)
@@ -56,16 +59,50 @@ class _Measured:
         names = [f"many/r{number:06d}" for number in range(self._count - 1)]
         asyncio.run(fill(cluster.data, [cluster.node_path(node) for node in cluster.numbers], TEMPLATE, names))
         cluster.up()
-        self._wait_looked()
-        self._add("processor time of an idle node in a minute", self._processor_s(), "as of an empty cluster", idle)
-        self._add("first page of `repo list`", self._seconds("repo", "list"), "below 1 s")
+        self.use(names)
+        self._add("until every replica is looked at", _timed(self._wait_looked), "told")
+        self._add("processor time of an idle node in a minute", self._processor_s(), "0.6 s more at most", idle)
+
+    def use(self, names: list[str]) -> None:
+        """Ask, restart, miss writes, create."""
+        cluster = self._cluster
+        self._add("first page of `repo list`", self._first_line_s("repo", "list"), "below 1 s")
         self._add("`cluster status`", self._seconds("cluster", "status"), "below 1 s")
         self._add("`doctor`", self._seconds("doctor"), "below 1 s")
         self._add("/metrics", _timed(lambda: send(cluster.http_port(1), "GET", "/metrics", timeout_s=60)), "below 1 s")
         self._add("restart until ready", self._restart(lambda: cluster.stop(3)), "below 5 s")
         self._add("kill -9 until ready", self._restart(lambda: cluster.kill(3)), "below 5 s")
         with BenchClient(cluster.data) as client:
+            missed = names[:: max(1, len(names) // MISSED)][:MISSED]
+            self._add(
+                f"from ready until {len(missed)} missed writes are repaired", self._heal(client, missed), "below 5 s"
+            )
             self._add(f"one create, {IN_FLIGHT} in flight", client.run(_create(client)), "below 10 ms")
+
+    def _heal(self, client: BenchClient, names: list[str]) -> float:
+        cluster = self._cluster
+        cluster.stop(3)
+        for name in names:
+            request = ref_pb2.SetDefaultBranchRequest(repository=name, name="refs/heads/missed")
+            client.run(
+                client.calls.call("/mesh.v1.RefService/SetDefaultBranch", request, ref_pb2.SetDefaultBranchResponse)
+            )
+
+        def rejoined() -> int:
+            return (cluster.node_path(3) / "node.log").read_text().count('"replica_rejoined"')
+
+        wanted = rejoined() + len(names)
+        cluster.start(3)
+        return _timed(lambda: wait_until(lambda: rejoined() >= wanted, deadline_s=LOOKED_S, what="n3 has healed"))
+
+    def _first_line_s(self, *arguments: str) -> float:
+        command = [sys.executable, "-m", "meshnode", *arguments, "--data", str(self._cluster.data)]
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+            seconds = _timed(process.stdout.readline)
+            process.communicate()
+        if process.returncode:
+            raise RuntimeError(f"{command} exited {process.returncode}")
+        return seconds
 
     def _add(self, what: str, seconds: float, aim: str, against: float | None = None) -> None:
         other = None if against is None else Series("empty", [against])
@@ -82,7 +119,7 @@ class _Measured:
         )
 
     def _processor_s(self) -> float:
-        """Of one node, over a while in which nobody asks anything."""
+        """Processor time of one node, over a while in which nobody asks anything."""
         pids = [self._cluster.pid(node) for node in self._cluster.numbers]
         before, began = sum(map(_processor_ticks, pids)), time.perf_counter()
         time.sleep(REST_S / 6 if self._bench.is_quick else REST_S)
@@ -90,7 +127,7 @@ class _Measured:
         return (sum(map(_processor_ticks, pids)) - before) / _TICKS / len(pids) * 60 / took
 
     def _seconds(self, *command: str) -> float:
-        return _timed(lambda: self._cluster.meshnode(*command))
+        return _timed(lambda: self._cluster.meshnode(*command, run=run_program))
 
     def _restart(self, end: Callable[[], None]) -> float:
         end()
@@ -120,7 +157,7 @@ def _timed(work: Callable[[], object]) -> float:
 
 
 def _has_looked(node: Path) -> bool:
-    log = (node / "node.log").read_text()
+    log = (node / "node.log").read_text().rpartition('"recovered"')[2]
     return "replicas_looked_at" in log or '"others"' not in log
 
 

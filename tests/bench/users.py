@@ -52,7 +52,7 @@ class Users:
     pushing: Counter[str] = field(default_factory=Counter)
     busy_until_s: dict[str, float] = field(default_factory=dict)
     seconds: list[float] = field(default_factory=list)
-    """Of each read."""
+    """The time of each read."""
     counts: Counter[str] = field(default_factory=Counter)
     number: int = 0
     interests: list[list[str]] = field(init=False)
