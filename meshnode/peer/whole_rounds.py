@@ -22,6 +22,7 @@ from typing import Any, Final
 from meshnode.base.errors import InvalidRequest, MeshError, PeerUnavailable
 from meshnode.base.ids import Generation, NodeId, RepositoryId, RoundId
 from meshnode.base.lru import LruCache
+from meshnode.base.moving_median import MovingMedian
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.ports import StagePrepare, Vote
@@ -35,6 +36,8 @@ CALLS_MAX: Final = 2
 """Most calls to one node that others wait for: while one is answered, the next one gathers."""
 WAIT_MS: Final = 50
 """How long others wait for a call. A coordinator gives up a replica that votes 150 ms after its quorum (`replication.grace_ms`)."""
+BUSY_WAIT_MS_MAX: Final = 300
+"""Where calls to the node usually take longer, others wait as long as they do, up to this: more calls would only make it slower."""
 SLOW_CALLS_MAX: Final = 8
 """Most calls under way to one node, those that nobody waits for any more included."""
 BYTES_MAX: Final = 4 << 20
@@ -93,6 +96,8 @@ class _Line:
     """When the last round came, by the loop's clock."""
     is_busy: bool = False
     """Whether it came soon after the one before."""
+    usual: MovingMedian = field(default_factory=MovingMedian)
+    """How long calls with rounds take."""
 
     def add(self, round_: _Round) -> None:
         """Have a round wait."""
@@ -184,10 +189,14 @@ class WholeRounds:
         call = asyncio.create_task(self._carry(node, rounds, published), name=f"whole-rounds-{node}")
         line.calls.add(call)
         line.awaited.add(call)
-        waiting = asyncio.get_running_loop().call_later(WAIT_MS / 1_000, self._end_call, node, line, call)
+        loop = asyncio.get_running_loop()
+        begun_s, wait_ms = loop.time(), max(WAIT_MS, min(line.usual.ms, BUSY_WAIT_MS_MAX))
+        waiting = loop.call_later(wait_ms / 1_000, self._end_call, node, line, call)
 
         def end(_: object) -> None:
             waiting.cancel()
+            if rounds:
+                line.usual.note((loop.time() - begun_s) * 1_000)
             line.calls.discard(call)
             self._end_call(node, line, call)
 

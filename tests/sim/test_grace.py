@@ -69,3 +69,17 @@ def test_nobody_is_waited_for_until_those_who_voted_give_the_round_up(second_ms:
         assert cluster.clock.monotonic_ms() - began_ms < SETTINGS.prepared_age_ms
 
     play(story)
+
+
+def test_where_all_votes_are_late_one_quick_quorum_excludes_nobody() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        quick = cluster.replications[NodeId("n2")]
+        for node in (NodeId("n2"), NodeId("n3")):
+            cluster.replications[node] = Late(cluster.replications[node], 300)
+        for number in range(10):
+            await cluster.create("n1", f"demo/busy{number}")
+        cluster.replications[NodeId("n2")] = quick
+        excluded = [(await cluster.create("n1", f"demo/r{number}")).record.inconsistent for number in range(10)]
+        assert (excluded[0], excluded[-1]) == (set(), {"n3"}), "and one that stays slow alone is excluded again"
+
+    play(story)

@@ -12,11 +12,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, assert_never
 
 from meshnode.base.errors import CatalogUnavailable, Forbidden, InvalidRequest, MeshError, NotFound, Unauthenticated
 from meshnode.base.ids import NodeId, RepositoryId
+from meshnode.base.moving_median import MovingMedian
 from meshnode.config import ReplicationSettings
 from meshnode.core import write as rules
 from meshnode.core.keys import config_key, partition_key, record_key
@@ -60,6 +61,8 @@ class RoundDriver:
     on_unreachable: Callable[[NodeId], None]
     on_led: Callable[[RepositoryId], None] = lambda _: None
     """Told of each repository that a write of begins here."""
+    usual_quorum: MovingMedian = field(default_factory=MovingMedian, init=False)
+    """How long rounds that this node leads take to their quorum."""
 
     async def run(self, round_: Round, at: RecordAt, shipment: Shipment, names: NameChange) -> Finish:
         """Take the round from its votes to its end. The shipment has everything but the round itself."""
@@ -169,7 +172,8 @@ class _Run:
                 assert_never(effect)
 
     def _grace_ms(self) -> int:
-        """How long the other votes are waited for: as long as the quorum took, where that is longer than the grace.
+        """How long the other votes are waited for: as long as this quorum took, or twice what quorums usually take now,
+        where that is longer than the grace.
 
         Where all nodes are busy, the last one is no slower than the others were, and to exclude it and take it back costs all
         of them more than to wait. But whoever has voted looks up the round at `prepared_age_ms` and fences it off where it is not
@@ -178,7 +182,10 @@ class _Run:
         settings = self._driver.settings
         quorum_ms = self._driver.site.clock.monotonic_ms() - self._begun_ms
         longest_ms = min(GRACES_MAX * settings.grace_ms, (settings.prepared_age_ms - quorum_ms) // 2)
-        return max(settings.grace_ms, min(quorum_ms, longest_ms)) + self._round.extra_ms
+        usual = self._driver.usual_quorum
+        usual.note(quorum_ms)
+        busy_ms = max(quorum_ms, round(2 * usual.ms))
+        return max(settings.grace_ms, min(busy_ms, longest_ms)) + self._round.extra_ms
 
     # ------------------------------------------------------------ catalog
 

@@ -168,3 +168,22 @@ async def test_a_vote_is_asked_for_until_it_is_there():
         node.answers.put_nowait(results)
     assert await WholeRounds(node.call).prepare(N2, stage(1)) == GRANTED
     assert [request.alone for request in node.requests] == [False, True, True, True]
+
+
+def test_a_node_whose_calls_all_take_long_gets_fewer_and_fuller_ones():
+    async def story():
+        node = Node()
+        node.is_quick = True
+
+        async def call(name, body):
+            await asyncio.sleep(0.25)
+            return await node.call(name, body)
+
+        rounds = WholeRounds(call)
+        async with asyncio.TaskGroup() as group:
+            for number in range(500):
+                group.create_task(rounds.prepare(N2, stage(number)))
+                await asyncio.sleep(0.01)
+        assert len(node.requests) < 60
+
+    run_virtual(story())

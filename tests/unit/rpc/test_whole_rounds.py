@@ -13,6 +13,7 @@ from meshnode.rpc.cluster.whole_rounds import FIRST_MS, RUNNING_BYTES_MAX, Whole
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import ROUNDS_MAX, result_of, whole_message
 from tests.contract.test_peers import OPENING, _dial, _stages
+from tests.sim.virtual_time import run_virtual
 from tests.unit.rpc.fakes import FakeMembership, FakeReplication, node_entry
 from tests.unit.rpc.harness import Site
 from tests.unit.wire.samples import N1, N2, some_round
@@ -94,3 +95,24 @@ async def test_a_slow_vote_is_asked_for_again_by_itself():
             assert await vote == replication.vote
         assert replication.calls == [("prepare",)], "it joined the vote under way"
         await peers.close()
+
+
+def test_votes_are_not_called_slow_on_a_node_where_all_take_long():
+    class Busy(Choosy):
+        async def prepare(self, opening, messages):
+            await asyncio.sleep(0.15)
+            return await super().prepare(opening, messages)
+
+    async def story():
+        replication = Busy(node=N2)
+        votes = WholeRoundVotes(replication)
+
+        async def ask(rounds):
+            answer = await votes.answer(pb.PrepareWholeRequest(rounds=map(message, rounds)), Caller())
+            return [result_of(one) for one in answer.results]
+
+        assert await ask("123456789") == [None] * 9
+        await asyncio.sleep(1)
+        assert await ask("cde") == [replication.vote] * 3
+
+    run_virtual(story())
