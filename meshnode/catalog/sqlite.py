@@ -1,7 +1,7 @@
 """The embedded catalog: a file that all nodes of one machine share.
 
-    get, quiet watch  --> the loop      --> CatalogFile      at once, or, where that cannot be, as a range
-    range, watch      --> reader thread --> CatalogFile      a read never waits for another process's write
+    get, watch        --> the loop      --> CatalogFile      at once, or, where that cannot be, as a range
+    range             --> reader thread --> CatalogFile      a read never waits for another process's write
     transact, leases  --> writer thread --> CatalogFile      writes queue here before they queue at the file
 
 A get finds a few keys in pages that the machine has in memory, where reads never wait for writes: 10 microseconds,
@@ -163,6 +163,11 @@ class SqliteCatalog:
 
     async def _changes(self, after_revision: int) -> Changes:
         """What changed; leases that are over end first, so that a watch sees it when nobody writes."""
+        if not self._closing.is_set():
+            with contextlib.suppress(CatalogUnavailable):  # as in `get`
+                changes = self._at_once.changes(after_revision)
+                if not changes.has_ended_lease:
+                    return changes
         changes = await self._reader.ask(lambda file: file.changes(after_revision))
         if not changes.has_ended_lease:
             return changes
