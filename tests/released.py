@@ -17,7 +17,7 @@ COMMIT = "1477120"
 _ROOT = Path(__file__).resolve().parents[1]
 _DATA = _ROOT / "tests" / "data" / f"released-{COMMIT}"
 _BASE_PORT = 15_500
-"""Of the cluster whose data that is."""
+"""The first port of the cluster whose data that is."""
 
 
 def unpack_program(directory: Path) -> Path:

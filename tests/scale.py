@@ -31,7 +31,7 @@ QUOTA_BYTES: Final = 8 << 30
 ETCD_WRITES_S: Final = 10_000
 """What three members on fast disks make durable."""
 VERSIONS: Final = 3
-"""Of a record, before an hour's compaction and after it, with room for indexes."""
+"""Versions kept of a record, before an hour's compaction and after it, with room for indexes."""
 REFRESH_S: Final = 5
 """How often a node reads nodes, leases and partitions again."""
 

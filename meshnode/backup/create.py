@@ -289,7 +289,7 @@ class BackupRun:
                 before = ()
         else:
             before = ()
-        acts = await self.source.acts_after(last)
+        acts = await self.source.audit_entries_after(last)
         if not acts:
             return tuple(before)
         return *before, await self._put_json(AUDIT, {"acts": acts}, None, count=len(acts))

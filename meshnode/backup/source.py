@@ -42,7 +42,7 @@ class Source(Protocol):
         """Settings and applications, as JSON has them."""
         ...
 
-    async def acts_after(self, sequence: int) -> list[dict[str, Any]]:
+    async def audit_entries_after(self, sequence: int) -> list[dict[str, Any]]:
         """Administrative acts that came after one, oldest first, as JSON has them."""
         ...
 
@@ -99,7 +99,7 @@ class ClusterSource:
             ],
         }
 
-    async def acts_after(self, sequence: int) -> list[dict[str, Any]]:
+    async def audit_entries_after(self, sequence: int) -> list[dict[str, Any]]:
         """Administrative acts that came after one, oldest first, as JSON has them."""
         acts: list[dict[str, Any]] = []
         token = ""

@@ -24,7 +24,7 @@ from meshnode.base.errors import CatalogUnavailable
 
 EVERY: Final = 256
 """Writes of a process, of some six pages each: as often as SQLite would by itself."""
-PATIENCE_S: Final = 0.1
+LOCK_WAIT_S: Final = 0.1
 """How long a checkpoint waits for the writers; then the next write tries again."""
 _POLL_S: Final = 0.001
 
@@ -64,7 +64,7 @@ class Checkpoints:
     def note_write(self) -> None:
         """Count a write that is committed; checkpoint where it is time."""
         self._writes += 1
-        if self._writes < EVERY or not self._take(fcntl.LOCK_EX, time.monotonic() + PATIENCE_S):
+        if self._writes < EVERY or not self._take(fcntl.LOCK_EX, time.monotonic() + LOCK_WAIT_S):
             return
         try:
             self._connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchone()

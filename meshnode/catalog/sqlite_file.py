@@ -226,7 +226,7 @@ class CatalogFile:
         """
         with facts(self._path):
             self._check_place()
-            return self._patiently(lambda: self._connection.execute(statement, values).fetchall())
+            return self._retrying(lambda: self._connection.execute(statement, values).fetchall())
 
     @contextlib.contextmanager
     def _reading(self) -> Iterator[None]:
@@ -269,9 +269,9 @@ class CatalogFile:
             for statement in statements:
                 self._connection.execute(statement).fetchone()
 
-        self._patiently(begin)
+        self._retrying(begin)
 
-    def _patiently(self, work: Callable[[], T]) -> T:
+    def _retrying(self, work: Callable[[], T]) -> T:
         """Do what needs a lock, waiting for it in short, even steps.
 
         SQLite's own waiting backs off to 100 ms a step: three writing processes then wait up to 335 ms for a lock

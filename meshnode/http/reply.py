@@ -133,13 +133,13 @@ class ReplyWriter:
     async def _retry(self) -> AsyncIterator[None]:
         try:
             async with asyncio.timeout(None) as deadline:
-                with _Patience(self._request, deadline, self._bounds):
+                with _StallTimeout(self._request, deadline, self._bounds):
                     yield
         except TimeoutError as error:
             raise DeadlineExceeded("the client takes no byte", idle_ms=self._bounds.idle_ms) from error
 
 
-class _Patience:
+class _StallTimeout:
     """Lets a deadline pass once the reader has taken nothing of what waits for it from look to look.
 
     Looks are counted, not time: a node that stood still itself does not blame its readers.

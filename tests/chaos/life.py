@@ -47,7 +47,7 @@ SETTINGS: Final = {
     "MESHNODE_REBALANCE__DROP_AFTER_MS": "1500",
 }
 MINUTES_MAX: Final = 15.0
-"""Of a whole run; how much its clients have to write."""
+"""Longest time of a whole run; how much its clients have to write."""
 MOVED_S: Final = 300.0
 PROGRESS_S: Final = 60.0
 WRITES: Final = 15

@@ -223,7 +223,7 @@ async def test_a_port_where_nobody_listens_does_not_disturb_a_write(cluster: Etc
 
 
 async def keep_until_refused(catalog: EtcdCatalog) -> None:
-    """Of leases a leader speaks alone, until it has noticed that nobody follows it."""
+    """A leader prolongs leases by itself, until it has noticed that nobody follows it."""
     while True:
         await catalog.keep_lease(1)
 

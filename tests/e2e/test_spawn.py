@@ -27,7 +27,7 @@ from tests.budget import share_s
 SPAWNS = 5_000
 """On each of the two loops."""
 FLOOR = 1_000
-"""Of them, in any case, for forks mixed up twenty of as many; the others while their share of the time lasts."""
+"""Processes that are spawned in any case, for forks mixed up twenty of as many; the others while their share of the time lasts."""
 SHARE_S = 5
 AT_ONCE = 8
 CALLERS = 4

@@ -65,13 +65,13 @@ class Recovery:
                 changed.
         """
         last = await self.store.last_run()
-        if await self._patiently(partial(self._may_look_later, last)):
-            changed = await self._patiently(partial(self._changed_since, last.revision))
+        if await self._retrying(partial(self._may_look_later, last)):
+            changed = await self._retrying(partial(self._changed_since, last.revision))
             looked = dict.fromkeys((*last.touched, *changed[:CHANGED_FIRST_MAX]))
             try:
                 await self._each(looked, self.first_use.ready)
             except ReplicaBehind:  # of a record that is older than the replica
-                await self._patiently(self.age.check)
+                await self._retrying(self.age.check)
             for key in changed[CHANGED_FIRST_MAX:]:  # the sweep of everything would come to them too, but much later
                 self.look.repairs.enqueue(key, "its record changed while this node was away")
             log.info("recovered", extra={"replicas": len(looked), "others": "before their first use"})
@@ -96,10 +96,10 @@ class Recovery:
         return partition is not None and self.site.own in partition.members
 
     async def _look_at_everything(self) -> None:
-        await self._patiently(self.age.check)
+        await self._retrying(self.age.check)
         keys = await self.store.list_replicas()
         await self._each(keys, self.look.at_files)
-        await self._patiently(partial(self.disowning.run, is_new=not keys, unknown=self.look.unknown))
+        await self._retrying(partial(self.disowning.run, is_new=not keys, unknown=self.look.unknown))
         excluded = await self._look_at_records()
         self.first_use.end()
         log.info("recovered", extra={"replicas": len(keys), "excluded": excluded})
@@ -107,10 +107,10 @@ class Recovery:
     async def _look_at_records(self) -> int:
         after, excluded = "", 0
         while True:
-            page = await self._patiently(partial(self.site.catalog.range, RECORDS, after=after, limit=PAGE))
+            page = await self._retrying(partial(self.site.catalog.range, RECORDS, after=after, limit=PAGE))
             for entry in page:
                 after = entry.key
-                excluded += await self._patiently(partial(self.look.at_record, decode_record(entry.value)))
+                excluded += await self._retrying(partial(self.look.at_record, decode_record(entry.value)))
             if len(page) < PAGE:
                 return excluded
 
@@ -120,7 +120,7 @@ class Recovery:
 
         async def look_in_turn(key: ReplicaKey) -> None:
             async with places:
-                await self._patiently(partial(look, key))
+                await self._retrying(partial(look, key))
 
         try:
             async with asyncio.TaskGroup() as group:
@@ -129,7 +129,7 @@ class Recovery:
         except ExceptionGroup as failed:
             raise failed.exceptions[0] from failed
 
-    async def _patiently(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _retrying(self, work: Callable[[], Awaitable[T]]) -> T:
         """Do `work`, again and again while the catalog is out of reach."""
         while True:
             try:

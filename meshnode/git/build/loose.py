@@ -33,7 +33,9 @@ def object_id(object_format: str, kind: ObjectKind, data: bytes) -> ObjectId:
     return ObjectId(hash_of(object_format)(_header(kind, len(data)) + data).hexdigest())
 
 
-def write_loose(objects: Path, object_format: str, contents: Iterable[tuple[ObjectKind, bytes]]) -> list[ObjectId]:
+def write_loose_objects(
+    objects: Path, object_format: str, contents: Iterable[tuple[ObjectKind, bytes]]
+) -> list[ObjectId]:
     """Write objects held in memory; their ids, in order."""
     written: list[ObjectId] = []
     for kind, data in contents:

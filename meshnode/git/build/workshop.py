@@ -27,7 +27,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import OperationSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.build.commit_objects import format_commit, format_tag, parse_commit
-from meshnode.git.build.loose import read_loose, write_loose, write_loose_blob
+from meshnode.git.build.loose import read_loose, write_loose_blob, write_loose_objects
 from meshnode.git.build.tree_edits import TreeEdits
 from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_errors, disk_full, on_disk, remove_tree
 from meshnode.git.disk.layout import alternates_of, write_skeleton
@@ -237,7 +237,7 @@ class GitWorkshop:
 
     async def write_all(self, contents: Sequence[tuple[ObjectKind, bytes]]) -> list[ObjectId]:
         """Write objects; their ids, in order."""
-        return await on_disk(write_loose, self._own_objects, self.object_format, contents)
+        return await on_disk(write_loose_objects, self._own_objects, self.object_format, contents)
 
     async def read(self, oid: ObjectId, kind: ObjectKind) -> bytes:
         """The content of an object. Raises NotFound: there is none of that kind."""
@@ -300,7 +300,7 @@ class GitWorkshop:
         return self.path / "objects"
 
     async def _write(self, kind: ObjectKind, data: bytes) -> ObjectId:
-        (oid,) = await on_disk(write_loose, self._own_objects, self.object_format, [(kind, data)])
+        (oid,) = await on_disk(write_loose_objects, self._own_objects, self.object_format, [(kind, data)])
         return oid
 
     async def _write_trees(self, contents: Sequence[bytes]) -> list[ObjectId]:

@@ -23,7 +23,7 @@ from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.core.upkeep import PackFacts
 from meshnode.git.memory.disk import MemoryDisk, MemoryReplica, parent_key
 from meshnode.git.memory.packs import MemoryQuarantines
-from meshnode.git.memory.reader import MemoryPackStore, MemoryReplicaReader
+from meshnode.git.memory.replica_reads import MemoryPackStore, MemoryReplicaReader
 from meshnode.git.replica.snapshot import SnapshotCache, snapshot_after
 from meshnode.git.replica.state import (
     check_applicable,

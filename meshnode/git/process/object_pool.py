@@ -73,12 +73,12 @@ class ObjectPool:
             for asked in portions:
                 await batch.ask(("info", name) for name in asked)
                 await self._take_infos(batch, source, asked, answers)
-            wished = _names_ahead(ahead.infos, AHEAD_MAX), _names_ahead(ahead.contents, AHEAD_MAX)
+            prefetched = _names_ahead(ahead.infos, AHEAD_MAX), _names_ahead(ahead.contents, AHEAD_MAX)
             await batch.ask(
-                [*(("info", name) for name in (*last, *wished[0])), *(("contents", name) for name in wished[1])]
+                [*(("info", name) for name in (*last, *prefetched[0])), *(("contents", name) for name in prefetched[1])]
             )
             await self._take_infos(batch, source, last, answers)
-            batch.is_at_rest = await self._take_ahead(batch, source, *wished)
+            batch.is_at_rest = await self._take_ahead(batch, source, *prefetched)
         return [answers.get(name) if info is None else info for name, info in zip(names, found, strict=True)]
 
     def begin(self, key: ReplicaKey, names: Sequence[str], *, ahead: Ahead = NOTHING_AHEAD) -> BegunLookUp | None:

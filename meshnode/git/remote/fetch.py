@@ -89,11 +89,11 @@ def format_request(
     wants: Collection[ObjectId], haves: Collection[ObjectId], *, object_format: str, agent: str
 ) -> bytes:
     """Ask for what `wants` lead to, less what `haves` lead to. At least one is wanted."""
-    wished = f"{_NEEDED} ofs-delta no-progress agent={agent}"
+    requested = f"{_NEEDED} ofs-delta no-progress agent={agent}"
     if object_format != "sha1":
-        wished += f" object-format={object_format}"
+        requested += f" object-format={object_format}"
     first, *others = sorted(wants)
-    lines = [f"want {first} {wished}\n", *(f"want {oid}\n" for oid in others)]
+    lines = [f"want {first} {requested}\n", *(f"want {oid}\n" for oid in others)]
     asked = b"".join(format_packet(line.encode()) for line in lines) + FLUSH
     return asked + b"".join(format_packet(f"have {oid}\n".encode()) for oid in sorted(haves)) + format_packet(b"done\n")
 

@@ -124,5 +124,5 @@ class FakeCluster:
     async def describe(self) -> dict[str, Any]:
         return {"settings": {"backup.target": "/b", "scrub.slots": "2"}, "applications": []}
 
-    async def acts_after(self, sequence: int) -> list[dict[str, Any]]:
+    async def audit_entries_after(self, sequence: int) -> list[dict[str, Any]]:
         return [act for act in self.acts if act["sequence"] > sequence]

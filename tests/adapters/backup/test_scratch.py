@@ -19,7 +19,9 @@ async def test_what_a_killed_worker_left_goes_and_no_room_is_no_damage(
     cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster.add("a/one")
-    calls = {name: getattr(cluster, name) for name in ("id", "list_repositories", "read", "describe", "acts_after")}
+    calls = {
+        name: getattr(cluster, name) for name in ("id", "list_repositories", "read", "describe", "audit_entries_after")
+    }
     monkeypatch.setattr(worker, "_open_source", lambda _: SimpleNamespace(**calls, close=AsyncMock()))
     scratch = tmp_path / "scratch"
     (scratch / "restore-left").mkdir(parents=True)

@@ -96,7 +96,10 @@ async def test_an_old_backup_that_is_damaged_makes_no_new_one_bad(
 ) -> None:
     cluster.add("a/one", commits=0)
     source = SimpleNamespace(
-        **{name: getattr(cluster, name) for name in ("id", "list_repositories", "read", "describe", "acts_after")},
+        **{
+            name: getattr(cluster, name)
+            for name in ("id", "list_repositories", "read", "describe", "audit_entries_after")
+        },
         close=AsyncMock(),
     )
     monkeypatch.setattr(worker, "_open_source", lambda _: source)

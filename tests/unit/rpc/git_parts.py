@@ -11,7 +11,7 @@ from meshnode.base.ids import Generation, NodeId, ObjectId, RefName, RepositoryI
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.layout import Layout
 from meshnode.git.memory.disk import MemoryDisk
-from meshnode.git.memory.reader import MemoryReplicaReader
+from meshnode.git.memory.replica_reads import MemoryReplicaReader
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.queries import Queries
 from meshnode.git.read.commit_sources import open_commits

@@ -73,7 +73,7 @@ def test_overload_says_when_to_come_back(wanted: dict[str, int], told: str) -> N
 METADATA_BYTES_MAX = 8 << 10
 PLAIN = "".join(chr(code) for code in range(0x20, 0x7F) if chr(code) != "%")
 TOKEN_BYTES = 1_200
-"""Of an answer's signature and its name, generously."""
+"""The size of an answer's signature and its name, generously."""
 
 
 @pytest.mark.parametrize("letter", ["x", "é", "頁", "\U0001f600", '"', "\n", "%", "\udcff"])

@@ -30,7 +30,7 @@ async def counted(disk: Disk, old: bytes, new: bytes) -> None:
 
 
 def group_priority(pid: int) -> int | None:
-    """Of the group a process is scheduled in; None where there are none, or not everybody may set it at any time."""
+    """The niceness of the group a process is scheduled in; None where there are none, or not everybody may set it at any time."""
     group = Path(f"/proc/{pid}/autogroup")
     return int(group.read_text().split()[-1]) if group.exists() and os.geteuid() == 0 else None
 

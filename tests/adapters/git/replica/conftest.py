@@ -31,7 +31,7 @@ class Site:
     objects: ObjectPool
     hash_bytes: int
     commits: Sequence[ObjectId]
-    """Of the source, parents first."""
+    """The commits of the source, parents first."""
 
     def stand_at(self, *tips: ObjectId) -> set[str]:
         """Let the replica's references be these commits; their ids."""
