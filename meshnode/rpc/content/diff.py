@@ -18,7 +18,7 @@ from meshnode.git.read.diff_processes import BegunDiff
 from meshnode.git.read.diffs import GitDiffs
 from meshnode.ports import BegunLookUp, ChangedFile, Detection, DiffOptions, DiffPart, DiffSummary, ObjectKind
 from meshnode.rpc.content.diff_sides import IS_ID, SideFinder, Sides
-from meshnode.rpc.content.object_reads import ObjectRead, ObjectReads
+from meshnode.rpc.content.object_reads import First, ObjectRead, ObjectReads
 from meshnode.rpc.pipeline.call import Answer, Call, first_message
 from meshnode.rpc.pipeline.forward import Forwarder, Route
 from meshnode.rpc.pipeline.forward_stream import LocalStream, StreamForwarder
@@ -94,8 +94,10 @@ class DiffServicer:
     async def _diff(self, request: diff_pb2.DiffRequest, _: Call) -> AsyncIterator[Answer]:
         options, limits = options_of(request.options), limits_of(request.limits)
         key, begun, looked_up = self._begin(request, options)
+        pair = request.comparison.pair
+        first = First(pair.new, ObjectKind.COMMIT if pair.from_merge_base else ObjectKind.TREE) if pair.new else None
         try:
-            async with self._object_reads.open(request.repository, request.consistency) as read:
+            async with self._object_reads.open(request.repository, request.consistency, first=first) as read:
                 if looked_up is not None:
                     await looked_up.finish()
                 await self._sides.read_ahead(read, [request.comparison])
