@@ -19,7 +19,7 @@ the partition's listing mark (`core/record.py`, `comes_to_list`).
 Records tell nothing of a node where there are none, or where nothing was written since it went away. So no step counts
 on a node that does not answer: it waits (`AwaitNode`), and names the leases of those that it rests on (`nodes_needed`).
 
-Source: docs/PROTOCOL.md, "Entering and leaving a partition".
+Source: docs/MOVES.md.
 """
 
 from __future__ import annotations
