@@ -42,5 +42,5 @@ class BenchClient:
         self._runner.close()
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine to its end."""
-        return self._runner.run(work)
+        """Run a coroutine to its end. Python 3.11's `Runner.run` makes the `repr` of the result twice, which would be timed."""
+        return self._runner.get_loop().run_until_complete(work)
