@@ -41,7 +41,9 @@ way, other seeds do."""
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_caught(bug: str) -> None:
     seeds = [CAUGHT_AT.get(bug, 0), *range(SEEDS_MAX)]
-    assert any(run_seed(seed, plant=BUGS[bug]).violations for seed in seeds), f"{bug}: not caught"
+    caught = next((run for seed in seeds if (run := run_seed(seed, plant=BUGS[bug])).violations), None)
+    assert caught is not None, f"{bug}: not caught"
+    assert not all(line.endswith(" starts") for line in caught.story), "a bug that cannot be planted proves nothing"
 
 
 def test_shrinking_leaves_out_nodes_repositories_and_weather_that_a_failure_does_not_need() -> None:

@@ -61,7 +61,7 @@ class RoundDriver:
     on_unreachable: Callable[[NodeId], None]
     on_led: Callable[[RepositoryId], None] = lambda _: None
     """Told of each repository that a write of begins here."""
-    usual_quorum: MovingMedian = field(default_factory=MovingMedian, init=False)
+    usual_quorum: MovingMedian = field(default_factory=MovingMedian)
     """How long rounds that this node leads take to their quorum."""
 
     async def run(self, round_: Round, at: RecordAt, shipment: Shipment, names: NameChange) -> Finish:
