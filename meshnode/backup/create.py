@@ -49,6 +49,7 @@ from meshnode.backup.pace import Pace
 from meshnode.backup.source import Source
 from meshnode.backup.storage import FileMissing, Storage, StorageFailed, once, read_all
 from meshnode.backup.workers import for_each
+from meshnode.base.background import both
 from meshnode.base.errors import Corrupt, MeshError, PeerUnavailable, RepositoryNotFound
 from meshnode.base.ids import RepositoryId, RepositoryName
 from meshnode.base.quick_dataclass import dataclass
@@ -137,8 +138,7 @@ class BackupRun:
             )
         self.id = new_backup_id(begun_ms, self.entropy.new_id(), "" if last is None else last.id)
         self._pace = Pace(self.clock, self.options.bytes_per_s_max)
-        listing = await self.source.list_repositories()
-        before = await self._load(library, last)
+        listing, before = await both(self.source.list_repositories(), self._load(library, last))
         lines, not_saved = await self._save_all(listing, before)
         cluster = await self._put_json(CLUSTER, await self.source.describe(), None if last is None else last.cluster)
         audit = await self._save_audit(library, () if last is None else last.audit)

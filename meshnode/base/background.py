@@ -1,13 +1,14 @@
-"""Keeps the event loop free of long computations: what users bring may be hundreds of thousands of references."""
+"""Does work beside other work, long computations off the event loop: what users bring may be hundreds of thousands of references."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from typing import Final, ParamSpec, TypeVar
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, ParamSpec, TypeVar
 
 P = ParamSpec("P")
 T = TypeVar("T")
+U = TypeVar("U")
 
 INLINE_MAX: Final = 1_000
 """Items whose work is done on the loop: some 5 us each, while handing it to a thread takes 100 us."""
@@ -21,3 +22,13 @@ async def in_background(items: int, work: Callable[P, T], *args: P.args, **kwarg
     if items <= INLINE_MAX:
         return work(*args, **kwargs)
     return await asyncio.to_thread(work, *args, **kwargs)
+
+
+async def both(first: Coroutine[Any, Any, T], second: Coroutine[Any, Any, U]) -> tuple[T, U]:
+    """Two answers that do not wait for each other; of two failures the first one is raised."""
+    try:
+        async with asyncio.TaskGroup() as group:
+            one, other = group.create_task(first), group.create_task(second)
+    except ExceptionGroup as failures:
+        raise failures.exceptions[0] from None
+    return one.result(), other.result()

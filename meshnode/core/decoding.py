@@ -92,7 +92,7 @@ class Fields:
 
     def all_parsed(self, name: str, parse: Callable[[str], T]) -> tuple[T, ...]:
         """A list of texts that their parser lets through as they are."""
-        return tuple(_parsed(item, name, parse) for item in self.items(name))
+        return tuple([_parsed(item, name, parse) for item in self.items(name)])
 
 
 def decode(value: bytes | str, what: str, build: Callable[[Fields], T], **facts: Fact) -> T:
@@ -119,9 +119,9 @@ def optional_text(value: object, parse: Callable[[str], T]) -> T | None:
 
 
 def _parsed(value: object, name: str, parse: Callable[[str], T]) -> T:
-    text = _text(value, name)
+    text = value if type(value) is str and value.isascii() else _text(value, name)
     parsed = parse(text)
-    if isinstance(parsed, str) and parsed != text:
+    if parsed is not text and isinstance(parsed, str) and parsed != text:
         raise ValueError(f"{name} is written in another way than here")
     return parsed
 

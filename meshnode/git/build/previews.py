@@ -5,11 +5,7 @@ What a worker tells of the relation is not asked again; where it tells nothing, 
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-from meshnode.base.errors import MeshError
+from meshnode.base.background import both
 from meshnode.base.ids import ObjectId
 from meshnode.core.round import ReplicaKey
 from meshnode.git.build.merges import GitMerges, merge_by_git
@@ -19,9 +15,6 @@ from meshnode.git.disk.layout import GitDirectories
 from meshnode.git.read.ancestry import GitAncestry
 from meshnode.git.worker.pool import WorkerPool
 from meshnode.ports import Favour, MergeBaseKind, MergedTree, MergePreview, MergeRelation
-
-A = TypeVar("A")
-B = TypeVar("B")
 
 
 class GitMergePreviews:
@@ -52,7 +45,7 @@ class GitMergePreviews:
         """
         known = await merge_commits(self._workers, self._layout.repository(key), ours, theirs, is_kept=False)
         if known.relation is None:
-            relation, merged = await _both(
+            relation, merged = await both(
                 self._relation(key, ours, theirs), self._merge_by_git(key, object_format, ours, theirs, favour)
             )
             is_wanted = relation is not MergeRelation.UNRELATED or is_unrelated_allowed
@@ -75,13 +68,3 @@ class GitMergePreviews:
                 return await merge_by_git(scratch, ours, theirs)
         async with self._workshops.open(key, object_format) as workshop:
             return await GitMerges(workshop, self._workers).merge_favouring(ours, theirs, favour)
-
-
-async def _both(first: Coroutine[Any, Any, A], second: Coroutine[Any, Any, B]) -> tuple[A, B]:
-    """Two answers that do not wait for each other; of two failures the first one is raised."""
-    try:
-        async with asyncio.TaskGroup() as group:
-            one, other = group.create_task(first), group.create_task(second)
-    except* MeshError as failures:
-        raise failures.exceptions[0] from None
-    return one.result(), other.result()
