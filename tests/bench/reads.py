@@ -34,6 +34,7 @@ from tests.e2e.cluster import Cluster, running_cluster
 RATE: Final = 40
 """Requests a second."""
 TURNS: Final = 8
+PUSH_TURNS: Final = 4
 TURN_S: Final = 5
 FLOOR_EVERY_S: Final = 0.05
 CATALOG_READS: Final = re.compile(r'^meshnode_catalog_duration_seconds_count\{operation="get",.*\} (\S+)', re.MULTILINE)
@@ -57,8 +58,9 @@ class Way:
     floor_ms: list[float] = field(default_factory=list)
     """Times of requests to Redis that ask for nothing, all the while."""
     catalog_reads: float = 0.0
-    catalog_reads_otherwise: float = 0.0
-    """In a turn, for pushes and what nodes agree on."""
+    catalog_reads_at_rest: float = 0.0
+    """Reads of the catalog in a turn in which nobody asks anything."""
+    catalog_reads_a_push: float = 0.0
     turns: int = 0
     processor_s: float = 0.0
 
@@ -79,16 +81,22 @@ class Way:
         self.seconds += self.users.seconds
         self.counts += self.users.counts
 
-    async def catalog_reads_of_pushes(self) -> float:
-        """What the catalog is asked in a turn without reads."""
+    async def count_other_catalog_reads(self) -> None:
+        """Find out what the catalog is asked at rest, and for each push: how many pushes a turn has is a matter of chance."""
         before = await self._catalog_reads()
-        await self.users.work(TURN_S, RATE * WRITES, writes=1)
-        return await self._catalog_reads() - before
+        await asyncio.sleep(TURN_S)
+        between = await self._catalog_reads()
+        self.catalog_reads_at_rest = between - before
+        self.users.forget()
+        await self.users.work(PUSH_TURNS * TURN_S, RATE * WRITES, writes=1)
+        of_pushes = await self._catalog_reads() - between - PUSH_TURNS * self.catalog_reads_at_rest
+        self.catalog_reads_a_push = of_pushes / max(1, self.users.counts["pushes"])
 
     @property
     def catalog_reads_a_read(self) -> float:
-        """Without those that are sent otherwise."""
-        return max(0.0, self.catalog_reads - self.turns * self.catalog_reads_otherwise) / max(1, self.counts["reads"])
+        """Reads of the catalog for each read of a user, without those that are sent otherwise."""
+        others = self.turns * self.catalog_reads_at_rest + self.counts["pushes"] * self.catalog_reads_a_push
+        return max(0.0, self.catalog_reads - others) / max(1, self.counts["reads"])
 
     @property
     def milliseconds(self) -> list[float]:
@@ -180,8 +188,8 @@ async def _measure(bench: Bench, verified: Way, position: Way, redis: RedisServe
     for number in range(bench.rounds(TURNS)):
         for way in (verified, position) if number % 2 == 0 else (position, verified):
             await way.take_turn()
-    for way in (verified, position):
-        way.catalog_reads_otherwise = await way.catalog_reads_of_pushes()
+    await asyncio.sleep(TURN_S)  # the last pushes are looked at a moment later
+    await asyncio.gather(verified.count_other_catalog_reads(), position.count_other_catalog_reads())
     told = _compare(verified, position)
     bench.table.add(
         Row(
@@ -211,7 +219,7 @@ def _compare(verified: Way, position: Way) -> list[tuple[str, str, str]]:
     """What is told of both ways: what, how much, and the aim."""
     asked, asked_verified = position.catalog_reads_a_read, verified.catalog_reads_a_read
     fewer = 100 * (1 - asked / max(asked_verified, 0.001))
-    to_agree = (position.catalog_reads_otherwise - verified.catalog_reads_otherwise) / TURN_S
+    to_agree = (position.catalog_reads_at_rest - verified.catalog_reads_at_rest) / TURN_S
     added = _percentiles([line["store_ms"] for line in position.lines])
     ways = Counter(line["way"] for line in position.lines)
     handed_on = sum(bool(line["forwarded_to"]) for line in position.lines)

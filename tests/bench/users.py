@@ -29,8 +29,6 @@ REPOSITORIES: Final = 20
 INTERESTS: Final = 5
 """Repositories that a user works with."""
 WRITES: Final = 0.1
-AT_ONCE: Final = 8
-"""Reads, when all look around."""
 BUSY_S: Final = 1.0
 """How long after a push its repository counts as busy."""
 BEHIND_S_MAX: Final = 1.0
@@ -102,16 +100,13 @@ class Users:
             await asyncio.sleep(duration_s)
 
     async def look_around(self) -> None:
-        """Have every user read all their repositories once."""
-        left = iter([(user, name) for user, names in enumerate(self.interests) for name in {*names}])
-
-        async def look(session: aiohttp.ClientSession) -> None:
-            for user, name in left:
-                await self._read(session, user, name)
-
-        async with _session() as session, asyncio.TaskGroup() as group:
-            for _ in range(AT_ONCE):
-                group.create_task(look(session))
+        """Have every user read all their repositories once, in turn: on a full machine the store is late, and a late look
+        establishes no position.
+        """
+        async with _session() as session:
+            for user, names in enumerate(self.interests):
+                for name in {*names}:
+                    await self._read(session, user, name)
 
     async def _come(self, session: aiohttp.ClientSession, group: asyncio.TaskGroup, rate: float, writes: float) -> None:
         idle = list(range(USERS))
