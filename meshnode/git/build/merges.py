@@ -59,7 +59,7 @@ class GitMerges:
 
     async def relate(self, ours: ObjectId, theirs: ObjectId) -> MergeRelation:
         """How two commits lie to each other."""
-        base = await self.workers.ask(self.workshop.path, "merge_base", ours, theirs)
+        base = await self.workers.ask(self.workshop.source, "merge_base", ours, theirs)
         if base is not None:
             return MergeRelation.of(ours, theirs, ObjectId(base))
         done = await self.workshop.git(["merge-base", ours, theirs], what="find a merge base", expected={0, 1})
@@ -69,7 +69,7 @@ class GitMerges:
         self, ours: ObjectId, theirs: ObjectId, favour: Favour, *, is_unrelated_allowed: bool = False
     ) -> MergedTree:
         """Merge two commits. Raises InvalidRequest: they share no history."""
-        known = await merge_commits(self.workers, self.workshop.path, ours, theirs, is_kept=True)
+        known = await merge_commits(self.workers, self.workshop.source, ours, theirs, is_kept=True)
         if known.merge is not None:
             return await self._kept(known.merge)
         if not is_unrelated_allowed:
@@ -86,7 +86,7 @@ class GitMerges:
         self, base: ObjectId | None, ours: ObjectId, theirs: ObjectId, favour: Favour = Favour.NONE
     ) -> MergedTree:
         """Merge what was done to `base` (None: an empty tree) into `ours`."""
-        known = await merge_trees(self.workers, self.workshop.path, base, ours, theirs)
+        known = await merge_trees(self.workers, self.workshop.source, base, ours, theirs)
         if known is not None:
             return await self._kept(known)
         if base is None:

@@ -99,6 +99,7 @@ class GitWorkshops:
                 key=key,
                 object_format=object_format,
                 path=path,
+                source=repository,
                 merging=self._merging,
                 patching=self._patching,
             )
@@ -165,6 +166,8 @@ class GitWorkshop:
     key: ReplicaKey
     object_format: str
     path: Path
+    source: Path
+    """Where workers read: the replica, which they have open and warm, until something may have been written here; then `path`."""
     merging: Callable[[GitWorkshop], Merges]
     patching: Callable[[GitWorkshop], Patches]
     _bytes_taken: int = 0
@@ -203,6 +206,7 @@ class GitWorkshop:
                     data.clear()
             if spool is None:
                 return await self._write(ObjectKind.BLOB, bytes(data))
+            self.source = self.path
             await on_disk(_rewind, spool, bytes(data))
             return await on_disk(write_loose_blob, self._own_objects, self.object_format, spool, size)
         finally:
@@ -237,6 +241,7 @@ class GitWorkshop:
 
     async def write_all(self, contents: Sequence[tuple[ObjectKind, bytes]]) -> list[ObjectId]:
         """Write objects; their ids, in order."""
+        self.source = self.path
         return await on_disk(write_loose_objects, self._own_objects, self.object_format, contents)
 
     async def read(self, oid: ObjectId, kind: ObjectKind) -> bytes:
@@ -282,6 +287,7 @@ class GitWorkshop:
         Raises:
             InvalidRequest, Corrupt, Overloaded: git gave another exit code.
         """
+        self.source = self.path
         done = await self.commands.run(
             args,
             git_dir=self.path,
@@ -300,7 +306,7 @@ class GitWorkshop:
         return self.path / "objects"
 
     async def _write(self, kind: ObjectKind, data: bytes) -> ObjectId:
-        (oid,) = await on_disk(write_loose_objects, self._own_objects, self.object_format, [(kind, data)])
+        (oid,) = await self.write_all([(kind, data)])
         return oid
 
     async def _write_trees(self, contents: Sequence[bytes]) -> list[ObjectId]:

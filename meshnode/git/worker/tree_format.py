@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import lru_cache
 from hashlib import sha1
 from typing import Final, TypeAlias
 
@@ -31,6 +32,7 @@ TREE_BYTES_MAX: Final = 1 << 20
 
 _MODES: Final = TEXT_MODES | {b"120000", b"160000", DIRECTORY}
 _ENTRY: Final = re.compile(rb"([0-7]+) ([^\0]+)\0(.{20})", re.DOTALL)
+_SMALL_BYTES: Final = 16 << 10
 _FRAME: Final = 22
 """Bytes of an entry beside mode and name."""
 
@@ -55,6 +57,10 @@ def parse_tree(data: bytes) -> Entries:
     if size != len(data) or len(entries) != len(found) or keys != sorted(keys) or is_odd:
         raise AskGit
     return entries
+
+
+_parse_small: Final = lru_cache(256)(parse_tree)
+"""Merges into one branch meet the same trees again and again."""
 
 
 def format_tree(entries: Entries) -> bytes:
@@ -87,7 +93,7 @@ class Trees:
             self._bytes += len(data)
             if len(self._known) > TREES_MAX or self._bytes > TREE_BYTES_MAX:
                 raise AskGit
-            known = self._known[oid] = parse_tree(data)
+            known = self._known[oid] = (_parse_small if len(data) <= _SMALL_BYTES else parse_tree)(data)
         return known
 
     def make(self, entries: Entries) -> bytes:
