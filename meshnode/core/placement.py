@@ -18,6 +18,7 @@ import hashlib
 from collections import Counter
 from collections.abc import Sequence
 from fractions import Fraction
+from functools import lru_cache
 from typing import Final
 
 from meshnode.base.errors import InvalidRequest
@@ -102,6 +103,7 @@ def _log2(number: int) -> int:
     return result
 
 
+@lru_cache(4_096)
 def leader_rank(name: str, node: str) -> bytes:
     """Sorts nodes in the same way for everyone, and in another one for each repository's name: the first leads writes."""
     return hashlib.sha256(f"{name}\0{node}".encode()).digest()

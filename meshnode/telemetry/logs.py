@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar, Token
 from datetime import UTC, datetime
+from functools import lru_cache
 from math import isfinite
 from pathlib import Path
 from typing import IO, Any, Final
@@ -40,6 +41,7 @@ CONTEXT: Final[dict[str, ContextVar[str]]] = {
     name: ContextVar(f"meshnode_{name}", default="") for name in ("request_id", "node", "repository", "round")
 }
 
+_SHORT: Final = 80
 _FIXED: Final = frozenset({"time", "level", "logger", "event", "traceback"})
 """What a field cannot pass for; it gets an underscore."""
 
@@ -75,7 +77,11 @@ class EventLogger:
 
     def _log(self, level: int, event: str, fields: Mapping[str, object], error: BaseException | None = None) -> None:
         if self._target.isEnabledFor(level):
-            self._target.log(level, event, extra={"fields": fields}, exc_info=error)
+            # Not `Logger.log`: it searches the stack for a file and a line, which no line of ours shows.
+            raised = None if error is None else (type(error), error, error.__traceback__)
+            record = logging.LogRecord(self._target.name, level, "", 0, event, None, raised)
+            record.fields = fields
+            self._target.handle(record)
 
 
 def logger(name: str) -> EventLogger:
@@ -122,7 +128,8 @@ class JsonFormatter(logging.Formatter):
         extra = {name: value for name, value in vars(record).items() if name not in _STANDARD}
         fields = getattr(record, "fields", None)
         for name, value in {**extra, **(fields if isinstance(fields, Mapping) else {})}.items():
-            line[f"{name}_" if name in _FIXED else name] = _plain(name, value)
+            plain = _short_text(name, value) if type(value) is str and len(value) <= _SHORT else _plain(name, value)
+            line[f"{name}_" if name in _FIXED else name] = plain
         if record.exc_info and record.exc_info[0] is not None:
             line["traceback"] = redact(self.formatException(record.exc_info))[-8 * FIELD_CHARACTERS_MAX :]
         return _ENCODER.encode(line)
@@ -219,6 +226,12 @@ def close_logging() -> None:
     logging.captureWarnings(capture=False)
 
 
+@lru_cache(1_024)
+def _short_text(name: str, value: str) -> str:
+    """`redact` for what most lines repeat: methods, callers, outcomes."""
+    return redact(value, name=name)
+
+
 def _plain(name: str, value: object) -> object:
     if value is None or isinstance(value, int):
         return value
@@ -226,7 +239,7 @@ def _plain(name: str, value: object) -> object:
         return redact(value[:FIELD_CHARACTERS_MAX], name=name)
     if isinstance(value, float):
         return value if isfinite(value) else str(value)
-    if isinstance(value, list | tuple | set | frozenset):
+    if isinstance(value, (list, tuple, set, frozenset)):
         return [_plain(name, item) for item in list(value)[:100]]
     if isinstance(value, Mapping):
         return {_text(key): _plain(str(key), item) for key, item in list(value.items())[:100]}

@@ -11,7 +11,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Final
+from functools import lru_cache
+from typing import Any, Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, generate_latest
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
@@ -198,13 +199,13 @@ class Metrics:
     def count_request(self, *, server: str, method: str, status: str, duration_s: float) -> None:
         """A request was answered. `server` is "grpc" or "http", `status` a gRPC name or an HTTP code."""
         name = self._method(method)
-        self._requests.labels(server, name, status).inc()
-        self._request_seconds.labels(server, name).observe(duration_s)
+        _series(self._requests, server, name, status).inc()
+        _series(self._request_seconds, server, name).observe(duration_s)
 
     @contextmanager
     def request_in_flight(self, server: str) -> Iterator[None]:
         """A request is being served inside."""
-        gauge = self._in_flight.labels(server)
+        gauge = _series(self._in_flight, server)
         gauge.inc()
         try:
             yield
@@ -214,9 +215,9 @@ class Metrics:
     def count_bytes(self, *, server: str, received: int = 0, sent: int = 0) -> None:
         """Bytes of bodies or messages went in or out."""
         if received:
-            self._bytes.labels(server, "received").inc(received)
+            _series(self._bytes, server, "received").inc(received)
         if sent:
-            self._bytes.labels(server, "sent").inc(sent)
+            _series(self._bytes, server, "sent").inc(sent)
 
     def count_round(self, *, kind: str, outcome: str) -> None:
         """A round of this coordinator ended: "published", "aborted", "conflict", "unknown"."""
@@ -224,7 +225,7 @@ class Metrics:
 
     def time_round(self, step: str, duration_s: float) -> None:
         """A step of a round ("waited", "votes", "publish", "commit", "total") took this long."""
-        self._round_seconds.labels(step).observe(duration_s)
+        _series(self._round_seconds, step).observe(duration_s)
 
     def count_writes(self, writes: int) -> None:
         """A round of this coordinator carries so many small writes."""
@@ -252,7 +253,7 @@ class Metrics:
 
     def count_read(self, way: str, node: str, *, is_leader: bool) -> None:
         """A read that came in here was answered by `node`; `way` is one of `telemetry.access.WAYS`."""
-        self._reads.labels(way, node, str(is_leader).lower()).inc()
+        _series(self._reads, way, node, str(is_leader).lower()).inc()
 
     def count_clone(self, answer: str) -> None:
         """Somebody who had nothing fetched: the answer was "made", "shared" or made for him "alone"."""
@@ -301,7 +302,7 @@ class Metrics:
             yield
             outcome = "ok"
         finally:
-            self._catalog_seconds.labels(operation, outcome).observe(self._now_s() - started_s)
+            _series(self._catalog_seconds, operation, outcome).observe(self._now_s() - started_s)
 
     def set_replicas(self, *, consistent: int, inconsistent: int) -> None:
         """Show how many replicas of this node are in each state."""
@@ -352,3 +353,9 @@ class Metrics:
             return "other"
         self._methods.add(method)
         return method
+
+
+@lru_cache(4_096)
+def _series(metric: Any, *labels: str) -> Any:
+    """`metric.labels(...)`, whose checks and lock cost more than the count: each request counts half a dozen times."""
+    return metric.labels(*labels)
