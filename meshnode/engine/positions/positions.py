@@ -120,7 +120,7 @@ class UserPositions:
         if not subjects:
             return await attempt(Consistency())
         look = await self.look(subjects, name)
-        wanted = look.wanted if self.is_followed(name) else None
+        wanted = look.wanted if look.known and self.is_followed(name) else None
         if wanted is not None:
             try:
                 result = await attempt(consistency_at(wanted))

@@ -45,7 +45,8 @@ class Following:
             return await read(wanted)
 
         async def attempt(consistency: Consistency) -> Answer:
-            _demand(request, call, consistency)
+            if consistency != wanted or request.HasField("consistency"):
+                _demand(request, call, consistency)
             return await read(consistency)
 
         return await self.positions.read(call.subjects, name, attempt, lambda answer: _seen_in(answer, call.method))
