@@ -53,7 +53,9 @@ def make_git_api(parts: NodeParts, forwarder: Forwarder) -> GitApi:
         trees=trees,
         diffs=GitDiffs(parts.objects, parts.queries, parts.diffs),
         commits=commits,
-        previews=GitMergePreviews(parts.replicas.layout, parts.workers, commits.ancestry, parts.workshops),
+        previews=GitMergePreviews(
+            parts.replicas.layout, parts.workers, commits.ancestry, parts.merges, parts.workshops
+        ),
         operations=_make_operations(parts, revisions),
         imports=engine.imports,
         unpacker=GitUnpacker(parts.replicas, config.push),

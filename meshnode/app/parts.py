@@ -38,6 +38,7 @@ from meshnode.engine.orders.key_rotation import KeyRotation
 from meshnode.engine.replica.replicas import Disk
 from meshnode.engine.replica.usage import disk_space_of
 from meshnode.engine.write.pack_admission import PackAdmission
+from meshnode.git.build.merge_processes import MergeProcesses
 from meshnode.git.build.merges import GitMerges
 from meshnode.git.build.patches import GitPatches
 from meshnode.git.build.workshop import GitWorkshops
@@ -114,6 +115,7 @@ class NodeParts:
             credentials_file=config.imports.credentials_file,
         )
         self.workers = WorkerPool()
+        self.merges = MergeProcesses(stores.replicas, config.operations)
         self.workshops = GitWorkshops(
             stores.replicas, self.objects, config.operations, partial(GitMerges, workers=self.workers), GitPatches
         )
@@ -194,6 +196,7 @@ class NodeParts:
         await self.engine.close()
         await self.objects.close()
         await self.diffs.close()
+        await self.merges.close()
         await self.workshops.close()
         await self.workers.close()
         await self.peers.close()

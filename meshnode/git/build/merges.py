@@ -22,7 +22,7 @@ from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.build.worker_merges import WorkerMerge, merge_commits, merge_trees
-from meshnode.git.build.workshop import GitWorkshop, RunsGit
+from meshnode.git.build.workshop import GitWorkshop
 from meshnode.git.disk.files import on_disk
 from meshnode.git.worker.pool import WorkerPool
 from meshnode.ports import (
@@ -39,6 +39,9 @@ from meshnode.ports import (
     Person,
     TreeAction,
 )
+
+MERGE_TREE: Final = ("merge-tree", "--write-tree", "-z", "--messages", "--allow-unrelated-histories")
+"""Merges two commits, related or not, with all that git knows of merging."""
 
 _NOBODY: Final = Person(name="nobody", email="", seconds=0)
 _MERGED: Final = frozenset({0, 1})
@@ -80,7 +83,7 @@ class GitMerges:
 
     async def merge_favouring(self, ours: ObjectId, theirs: ObjectId, favour: Favour) -> MergedTree:
         """Merge two commits, related or not, by git alone."""
-        return await self._settled(await merge_by_git(self.workshop, ours, theirs), favour)
+        return await self._settled(await self._merge_by_git(ours, theirs), favour)
 
     async def merge_trees(
         self, base: ObjectId | None, ours: ObjectId, theirs: ObjectId, favour: Favour = Favour.NONE
@@ -92,9 +95,7 @@ class GitMerges:
         if base is None:
             base = await self.workshop.edit_tree(None, [])
         root = await self._stand_in(base, [])
-        merged = await merge_by_git(
-            self.workshop, await self._stand_in(ours, [root]), await self._stand_in(theirs, [root])
-        )
+        merged = await self._merge_by_git(await self._stand_in(ours, [root]), await self._stand_in(theirs, [root]))
         return await self._settled(merged, favour)
 
     async def list_picks(self, upstream: ObjectId, tip: ObjectId, count_max: int) -> list[ObjectId]:
@@ -117,6 +118,10 @@ class GitMerges:
         return found
 
     # ------------------------------------------------------------ inside
+
+    async def _merge_by_git(self, ours: ObjectId, theirs: ObjectId) -> MergedTree:
+        done = await self.workshop.git([*MERGE_TREE, ours, theirs], what="merge", expected=_MERGED)
+        return parse_merge(done.stdout)
 
     async def _kept(self, merge: WorkerMerge) -> MergedTree:
         """A worker's merge, with its objects in the workshop."""
@@ -176,16 +181,6 @@ class GitMerges:
         if done.returncode == _BINARY:
             return chosen.oid
         return await self.workshop.write_blob(done.stdout)
-
-
-async def merge_by_git(place: RunsGit, ours: ObjectId, theirs: ObjectId) -> MergedTree:
-    """Merge two commits, related or not, with all that git knows of merging."""
-    done = await place.git(
-        ["merge-tree", "--write-tree", "-z", "--messages", "--allow-unrelated-histories", ours, theirs],
-        what="merge",
-        expected=_MERGED,
-    )
-    return parse_merge(done.stdout)
 
 
 def is_other_conflict(note: MergeNote) -> bool:

@@ -1,4 +1,4 @@
-"""Says what a merge would find: by a worker where it can (`git/worker/`), else by git in a workshop.
+"""Says what a merge would find: by a worker where it can (`git/worker/`), else by git.
 
 What a worker tells of the relation is not asked again; where it tells nothing, two processes answer side by side.
 """
@@ -8,7 +8,8 @@ from __future__ import annotations
 from meshnode.base.background import both
 from meshnode.base.ids import ObjectId
 from meshnode.core.round import ReplicaKey
-from meshnode.git.build.merges import GitMerges, merge_by_git
+from meshnode.git.build.merge_processes import MergeProcesses
+from meshnode.git.build.merges import GitMerges
 from meshnode.git.build.worker_merges import merge_commits
 from meshnode.git.build.workshop import GitWorkshops
 from meshnode.git.disk.layout import GitDirectories
@@ -21,11 +22,17 @@ class GitMergePreviews:
     """Merges of which nothing is kept."""
 
     def __init__(
-        self, layout: GitDirectories, workers: WorkerPool, ancestry: GitAncestry, workshops: GitWorkshops
+        self,
+        layout: GitDirectories,
+        workers: WorkerPool,
+        ancestry: GitAncestry,
+        processes: MergeProcesses,
+        workshops: GitWorkshops,
     ) -> None:
         self._layout = layout
         self._workers = workers
         self._ancestry = ancestry
+        self._processes = processes
         self._workshops = workshops
 
     async def preview(
@@ -64,7 +71,6 @@ class GitMergePreviews:
         self, key: ReplicaKey, object_format: str, ours: ObjectId, theirs: ObjectId, favour: Favour
     ) -> MergedTree:
         if favour is Favour.NONE:
-            async with self._workshops.open_scratch(key, object_format) as scratch:
-                return await merge_by_git(scratch, ours, theirs)
+            return await self._processes.merge(key, object_format, ours, theirs)
         async with self._workshops.open(key, object_format) as workshop:
             return await GitMerges(workshop, self._workers).merge_favouring(ours, theirs, favour)

@@ -19,10 +19,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import BinaryIO, Final, Protocol
+from typing import BinaryIO, Final
 
 from meshnode.base.errors import Corrupt, MeshError, NotFound, Overloaded
-from meshnode.base.ids import ObjectId, empty_tree
+from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import OperationSettings
 from meshnode.core.round import ReplicaKey
@@ -36,7 +36,6 @@ from meshnode.git.process.failure import failure_of, has_unread
 from meshnode.git.process.queries import PLAIN
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.quarantine import quarantine_environment
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import CommitFacts, Merges, NewCommit, NewTag, ObjectKind, Objects, Patches, TreeAction
 
@@ -50,7 +49,7 @@ REMOVERS: Final = 4
 """Threads that remove workshops: to remove one takes 20 to 40 ms where directories go slowly."""
 REMOVALS_MAX: Final = 64
 """Workshops that may wait to be removed; whoever brings one more waits with it."""
-_CONFIG: Final = ("core.fsync=none", "core.bigFileThreshold=32m")
+CONFIG: Final = ("core.fsync=none", "core.bigFileThreshold=32m")
 _PACK: Final = ("pack-objects", "--revs", "--thin", "--stdout", "--delta-base-offset", "-q")
 _OK: Final = frozenset({0})
 _NOTHING: Final[Mapping[str, str]] = {}
@@ -105,13 +104,6 @@ class GitWorkshops:
             )
 
     @asynccontextmanager
-    async def open_scratch(self, key: ReplicaKey, object_format: str) -> AsyncIterator[GitScratch]:
-        """A place for what one git command writes and nobody reads; a third of a workshop's cost. Raises Overloaded."""
-        async with self._place(key) as path:
-            await on_disk((path / "objects").mkdir, parents=True)
-            yield GitScratch(self._replicas.commands, path, self._replicas.layout.repository(key), object_format)
-
-    @asynccontextmanager
     async def _place(self, key: ReplicaKey) -> AsyncIterator[Path]:
         path = self._replicas.new_workshop(key, self._settings.workshops_max)
         try:
@@ -123,37 +115,6 @@ class GitWorkshops:
             removal.add_done_callback(self._removals.discard)
             if len(self._removals) > REMOVALS_MAX:
                 await asyncio.wait([removal])
-
-
-class RunsGit(Protocol):
-    """Where git commands write objects."""
-
-    async def git(self, args: Sequence[str], *, what: str, expected: Collection[int] = _OK) -> Completed:
-        """Run git there; as `GitWorkshop.git`."""
-        ...
-
-
-@dataclass(frozen=True, slots=True)
-class GitScratch:
-    """Runs git in the replica itself, which is only read: new objects go to a directory of their own."""
-
-    commands: GitCommands
-    path: Path
-    repository: Path
-    object_format: str
-
-    async def git(self, args: Sequence[str], *, what: str, expected: Collection[int] = _OK) -> Completed:
-        """Run git; raises as `GitWorkshop.git`."""
-        done = await self.commands.run(
-            args,
-            git_dir=self.repository,
-            environment={**PLAIN, **quarantine_environment(self.path, self.repository)},
-            deadline_ms=STEP_MS,
-            config=(*_CONFIG, f"attr.tree={empty_tree(self.object_format)}"),  # git 2.43 to 2.45 read HEAD's attributes
-        )
-        if done.returncode not in expected:
-            raise _failure(what, done.returncode, done.stderr.decode(errors="replace"), self.repository)
-        return done
 
 
 @dataclass(kw_only=True)
@@ -261,14 +222,14 @@ class GitWorkshop:
     async def pack(self, tip: ObjectId, haves: Sequence[ObjectId]) -> AsyncIterator[bytes]:
         """A thin pack of what is new; git is stopped when the iterator is closed."""
         process = await self.commands.open(
-            _PACK, git_dir=self.path, environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=_CONFIG
+            _PACK, git_dir=self.path, environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=CONFIG
         )
         async with process:
             process.feed("".join([f"{tip}\n", *(f"^{oid}\n" for oid in haves)]).encode())
             while chunk := await process.read_bulk():
                 yield chunk
             if await process.wait() != 0:
-                raise _failure("pack what was built", process.returncode or 0, process.stderr_tail, self.path)
+                raise failure_in("pack what was built", process.returncode or 0, process.stderr_tail, self.path)
 
     # ------------------------------------------------------------ for what is built on this
 
@@ -294,11 +255,11 @@ class GitWorkshop:
             stdin=stdin,
             environment={**PLAIN, **environment},
             deadline_ms=STEP_MS,
-            config=(*_CONFIG, *config),
+            config=(*CONFIG, *config),
         )
         stderr = done.stderr.decode(errors="replace")
         if done.returncode not in expected or has_unread(stderr):
-            raise _failure(what, done.returncode, stderr, self.path)
+            raise failure_in(what, done.returncode, stderr, self.path)
         return done
 
     @property
@@ -319,7 +280,8 @@ class GitWorkshop:
             raise Corrupt("a tree is missing", oid=oid) from missing
 
 
-def _failure(what: str, returncode: int, stderr: str, path: Path) -> MeshError:
+def failure_in(what: str, returncode: int, stderr: str, path: Path) -> MeshError:
+    """The error for a git process that writes objects, and could not do `what`."""
     if NO_SPACE_IN_GIT in stderr:
         return disk_full()
     return failure_of(what, returncode, stderr, path)

@@ -9,6 +9,7 @@
     <data>/incoming/<repository>.<round>.<n>/objects/    a quarantine; worth nothing after a restart
     <data>/incoming/<repository>.workshop.<n>/           where an operation builds objects; worth as little
     <data>/incoming/<repository>.check.<n>/              what a check reads; worth as little
+    <data>/incoming/previews.<n>/objects/                what git writes while it previews merges; never read
     <data>/damaged/<partition>-<repository>-<number>/    replicas set aside
     <data>/deleted/<partition>-<repository>.json         tombstones of deleted repositories
     <data>/trash/                                        what is being deleted
@@ -112,6 +113,10 @@ class Layout:
     def check(self, key: ReplicaKey, number: int) -> Path:
         """Where a check finds what it reads."""
         return self.incoming / f"{parse_repository_id(key.repository)}.check.{number}"
+
+    def previews(self, number: int) -> Path:
+        """Where a process that previews merges writes."""
+        return self.incoming / f"previews.{number}"
 
     def place_in_trash(self, path: Path) -> Path:
         """Where a directory goes by one rename. Whoever empties the trash meanwhile takes away what is in it, so there is

@@ -74,10 +74,17 @@ class GitCommands:
         if git is None:
             raise MeshError("git is not installed", path=path)
         self._git = git
+        stdbuf = shutil.which("stdbuf", path=path)
+        self._unbuffered = () if stdbuf is None else (stdbuf, "-o0")
         self._path = path
         self._inherited: tuple[int, ...] = ()
         self._runs = _Places(concurrency_max, queue_max)
         self._streams = _Places(streams_max, queue_max)
+
+    @property
+    def can_unbuffer(self) -> bool:
+        """Whether this machine has coreutils' `stdbuf`; a git that is linked statically does not heed it."""
+        return bool(self._unbuffered)
 
     def hand_down(self, descriptor: int) -> None:
         """Let every process inherit a descriptor, by which it is known when this one is gone (`git/process/orphans.py`)."""
@@ -139,12 +146,13 @@ class GitCommands:
         config: Sequence[str] = (),
         stdin: bool = True,
         is_bulk: bool = True,
+        is_unbuffered: bool = False,
         on_stderr: OnStderr | None = None,
     ) -> GitProcess:
         """Start `git <args>` with pipes; the caller owns it: `async with await commands.open(...) as process`.
 
         `stdin` False gives it an empty input, `is_bulk` False small pipes. `on_stderr` is called with each line of
-        standard error.
+        standard error. `is_unbuffered` has git write its output as it comes, as far as `can_unbuffer` says.
 
         Raises:
             DeadlineExceeded: no place came free within `deadline_ms`.
@@ -158,6 +166,7 @@ class GitCommands:
             has_stdin=stdin,
             is_bulk=is_bulk,
             on_stderr=on_stderr,
+            launcher=self._unbuffered if is_unbuffered else (),
         )
 
     async def _spawn(
@@ -170,13 +179,14 @@ class GitCommands:
         has_stdin: bool,
         is_bulk: bool,
         on_stderr: OnStderr | None = None,
+        launcher: Sequence[str] = (),
     ) -> GitProcess:
         loop = asyncio.get_running_loop()
         expires_at = loop.time() + deadline_ms / 1000
         await places.enter(argv[0], deadline_ms)
         try:
             return GitProcess(
-                self._start(argv, environment, has_stdin=has_stdin),
+                self._start([*launcher, self._git, *argv], environment, has_stdin=has_stdin),
                 name=argv[0],
                 deadline_ms=max(int((expires_at - loop.time()) * 1000), 1),
                 on_exit=places.leave,
@@ -200,7 +210,7 @@ class GitCommands:
         if _IS_LEAKING:
             _check_descriptors()
         return subprocess.Popen(
-            [self._git, *argv],
+            argv,
             stdin=subprocess.PIPE if has_stdin else subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

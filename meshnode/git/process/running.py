@@ -111,6 +111,7 @@ class GitProcess:
     @property
     def stderr_tail(self) -> str:
         """The last 64 KiB of standard error so far."""
+        self._read_stderr()  # what was said before the output that somebody has just read
         return self._stderr.decode(errors="replace")
 
     @property

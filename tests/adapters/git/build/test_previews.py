@@ -13,6 +13,7 @@ from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
 from meshnode.base.ids import ObjectId, PartitionId, RepositoryId
 from meshnode.config import OperationSettings, ReplicationSettings
 from meshnode.core.round import ReplicaKey
+from meshnode.git.build.merge_processes import MergeProcesses
 from meshnode.git.build.merges import GitMerges
 from meshnode.git.build.patches import GitPatches
 from meshnode.git.build.previews import GitMergePreviews
@@ -51,7 +52,15 @@ class Site:
             self.replicas, self.pool, settings, partial(GitMerges, workers=workers), GitPatches
         )
         ancestry = GitAncestry(Queries(self.replicas.commands, layout), workers)
-        self.previews = GitMergePreviews(layout, workers, ancestry, self.workshops)
+        self.processes = MergeProcesses(self.replicas, settings)
+        self.previews = GitMergePreviews(layout, workers, ancestry, self.processes, self.workshops)
+
+    async def close(self) -> None:
+        """End everything; nothing may be left."""
+        await self.processes.close()
+        await self.workshops.close()
+        await self.pool.close()
+        assert list(self.incoming.iterdir()) == []
 
     def _build(self) -> dict[str, ObjectId]:
         commits = Commits(random.Random(1), self.object_format)
@@ -107,9 +116,7 @@ class Site:
 async def site(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Site]:
     made = Site(tmp_path, request.param, OperationSettings(workshops_max=2))
     yield made
-    await made.workshops.close()
-    assert list(made.incoming.iterdir()) == []
-    await made.pool.close()
+    await made.close()
 
 
 @pytest.fixture
@@ -117,8 +124,7 @@ async def full_site(tmp_path: Path) -> AsyncIterator[Site]:
     """One whose node has no place for a workshop."""
     made = Site(tmp_path, "sha1", OperationSettings(workshops_max=0))
     yield made
-    await made.workshops.close()
-    await made.pool.close()
+    await made.close()
 
 
 def loose(workshop: GitWorkshop) -> set[str]:
