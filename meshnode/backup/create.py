@@ -187,7 +187,7 @@ class BackupRun:
         return found
 
     async def _save_all(
-        self, listing: Sequence[backup_pb2.RepositoryStanding], before: dict[str, _Before]
+        self, listing: Sequence[backup_pb2.RepositoryState], before: dict[str, _Before]
     ) -> tuple[list[bytes], list[NotSaved]]:
         """A line for each repository that there is something of, by id; and those whose newest state is missing."""
         lines: dict[str, bytes] = {}
@@ -211,7 +211,7 @@ class BackupRun:
         return [lines[key] for key in sorted(lines)], sorted(batch.not_saved, key=lambda one: one.name)
 
     async def save(
-        self, listed: backup_pb2.RepositoryStanding, old: SavedRepository | None, root: SavedRepository | None
+        self, listed: backup_pb2.RepositoryState, old: SavedRepository | None, root: SavedRepository | None
     ) -> SavedRepository:
         """The repository with its newest state. Where a new beginning is due, a fork begins with what its `root` has."""
         if old is not None and _stands_at(old.last, listed):
@@ -242,7 +242,7 @@ class BackupRun:
         branches_first = sorted(references, key=lambda name: not name.startswith("refs/heads/"))
         return list(dict.fromkeys(references[name] for name in branches_first))[:KNOWN_MAX]
 
-    async def _read(self, listed: backup_pb2.RepositoryStanding, known: Sequence[str]) -> tuple[StoredPart, bool]:
+    async def _read(self, listed: backup_pb2.RepositoryState, known: Sequence[str]) -> tuple[StoredPart, bool]:
         """Store what is new of a repository. Raises RepositoryNotFound where another one has its name by now."""
         async with aclosing(self.source.read(listed.name, known)) as answers:  # type: ignore[type-var]
             first = await anext(answers)
@@ -279,7 +279,7 @@ class BackupRun:
         return part, first.is_incremental
 
     async def _save_audit(self, library: Library, before: Sequence[StoredList]) -> tuple[StoredList, ...]:
-        """Acts since the last backup in a file of their own; all that are kept, once there are many files or one is damaged."""
+        """Actions since the last backup in a file of their own; all that are kept, once there are many files or one is damaged."""
         last = 0
         if before and len(before) < self.options.parts_max and not self.options.is_full:
             try:
@@ -289,10 +289,10 @@ class BackupRun:
                 before = ()
         else:
             before = ()
-        acts = await self.source.audit_entries_after(last)
-        if not acts:
+        actions = await self.source.audit_entries_after(last)
+        if not actions:
             return tuple(before)
-        return *before, await self._put_json(AUDIT, {"acts": acts}, None, count=len(acts))
+        return *before, await self._put_json(AUDIT, {"acts": actions}, None, count=len(actions))
 
     async def _put_json(self, folder: str, value: Any, last: StoredList | None, *, count: int = 1) -> StoredList:
         data = json.dumps({"version": 1, **value}, indent=1, sort_keys=True, ensure_ascii=False).encode()
@@ -326,11 +326,11 @@ class _Batch:
     _noted_bytes: int = 0
     _notes: int = 0
 
-    async def save(self, listing: Sequence[backup_pb2.RepositoryStanding]) -> None:
+    async def save(self, listing: Sequence[backup_pb2.RepositoryState]) -> None:
         """Save these. Raises StorageFailed, PeerUnavailable."""
         await for_each(listing, self._save, at_once=self.run.options.at_once)
 
-    async def _save(self, listed: backup_pb2.RepositoryStanding) -> None:
+    async def _save(self, listed: backup_pb2.RepositoryState) -> None:
         before = self.before.get(listed.id)
         old = _decoded(before)
         base = None if before is None or not before.is_believed else old
@@ -355,7 +355,7 @@ class _Batch:
             line = self.lines[listed.id] = encode_repository(saved)
             await self._note(line)
 
-    def _root(self, listed: backup_pb2.RepositoryStanding) -> SavedRepository | None:
+    def _root(self, listed: backup_pb2.RepositoryState) -> SavedRepository | None:
         """What is saved of a fork's oldest ancestor; None where the fork is to stand on nothing, or is none."""
         line = self.lines.get(listed.fork_root_id)
         is_own = listed.fork_root_id == listed.id
@@ -381,7 +381,7 @@ def _take(found: dict[str, _Before], data: bytes) -> None:
             log.warning("backup_line_damaged", extra={"error": str(error)})  # that repository is read again
 
 
-def _is_same(raw: Any, listed: backup_pb2.RepositoryStanding) -> bool:
+def _is_same(raw: Any, listed: backup_pb2.RepositoryState) -> bool:
     """Whether a line says all that there is to say of a repository now."""
     last = raw["parts"][-1]
     return bool(
@@ -393,7 +393,7 @@ def _is_same(raw: Any, listed: backup_pb2.RepositoryStanding) -> bool:
     )
 
 
-def _stands_at(part: StoredPart, listed: backup_pb2.RepositoryStanding) -> bool:
+def _stands_at(part: StoredPart, listed: backup_pb2.RepositoryState) -> bool:
     return part.generation == listed.generation and part.refs_digest == listed.refs_digest
 
 
@@ -407,7 +407,7 @@ def _decoded(before: _Before | None) -> SavedRepository | None:
         return None
 
 
-def _saved(listed: backup_pb2.RepositoryStanding, parts: tuple[StoredPart, ...]) -> SavedRepository:
+def _saved(listed: backup_pb2.RepositoryState, parts: tuple[StoredPart, ...]) -> SavedRepository:
     return SavedRepository(
         id=RepositoryId(listed.id),
         name=RepositoryName(listed.name),

@@ -110,7 +110,7 @@ class Manifest:
     cluster: StoredList
     """Settings and applications."""
     audit: tuple[StoredList, ...] = ()
-    """Administrative acts, oldest first."""
+    """Administrative actions, oldest first."""
     not_saved: tuple[NotSaved, ...] = ()
     written_bytes: int = field(default=0)
     """What this backup added to the storage."""

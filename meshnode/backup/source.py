@@ -30,7 +30,7 @@ class Source(Protocol):
         """The cluster's id."""
         ...
 
-    async def list_repositories(self) -> Sequence[backup_pb2.RepositoryStanding]:
+    async def list_repositories(self) -> Sequence[backup_pb2.RepositoryState]:
         """All repositories, without their content."""
         ...
 
@@ -43,7 +43,7 @@ class Source(Protocol):
         ...
 
     async def audit_entries_after(self, sequence: int) -> list[dict[str, Any]]:
-        """Administrative acts that came after one, oldest first, as JSON has them."""
+        """Administrative actions that came after one, oldest first, as JSON has them."""
         ...
 
 
@@ -68,9 +68,9 @@ class ClusterSource:
         """The cluster's id."""
         return (await self.cluster.get_status(cluster_pb2.GetStatusRequest())).cluster_id
 
-    async def list_repositories(self) -> list[backup_pb2.RepositoryStanding]:
+    async def list_repositories(self) -> list[backup_pb2.RepositoryState]:
         """All repositories, by id."""
-        pages = self.backup.list_standings(backup_pb2.ListStandingsRequest())
+        pages = self.backup.list_repository_states(backup_pb2.ListRepositoryStatesRequest())
         return [repository async for page in pages for repository in page.repositories]
 
     def read(self, name: str, known: Sequence[str]) -> AsyncIterator[backup_pb2.ReadRepositoryResponse]:
@@ -100,20 +100,20 @@ class ClusterSource:
         }
 
     async def audit_entries_after(self, sequence: int) -> list[dict[str, Any]]:
-        """Administrative acts that came after one, oldest first, as JSON has them."""
-        acts: list[dict[str, Any]] = []
+        """Administrative actions that came after one, oldest first, as JSON has them."""
+        actions: list[dict[str, Any]] = []
         token = ""
         while True:
             request = cluster_audit_pb2.ListAuditRequest(page_size=_AUDIT_PAGE, page_token=token)
             page = await self.cluster.list_audit(request)
             newer = [entry for entry in page.entries if entry.sequence > sequence]
-            acts += [_act(entry) for entry in newer]
+            actions += [_action(entry) for entry in newer]
             token = page.next_page_token
             if not token or len(newer) < len(page.entries):
-                return acts[::-1]
+                return actions[::-1]
 
 
-def _act(entry: cluster_audit_pb2.AuditEntry) -> dict[str, Any]:
+def _action(entry: cluster_audit_pb2.AuditEntry) -> dict[str, Any]:
     return {
         "sequence": entry.sequence,
         "at_ms": entry.at_ms,

@@ -18,16 +18,16 @@ _METHOD: Final = "/mesh.v1.ClusterService/ListAudit"
 _PAGE: Final = 500
 _PREFIX: Final = "/mesh.v1."
 UNFINISHED: Final = "end not known"
-"""Shown for an act that began and whose outcome nobody wrote: it still runs, or its node died."""
+"""Shown for an action that began and whose outcome nobody wrote: it still runs, or its node died."""
 
 
 @click.command()
-@click.option("--since", type=DurationType(), help="Only acts of the last 90m, 24h, 30d ...  [default: all kept]")
+@click.option("--since", type=DurationType(), help="Only actions of the last 90m, 24h, 30d ...  [default: all kept]")
 @click.option("--limit", type=click.IntRange(1, 10_000), default=100, show_default=True, help="At most so many.")
 @target_options
 @json_option
 def audit(target: Target, *, since: int | None, limit: int, is_json: bool) -> None:
-    """List administrative acts, newest first: who, what, when, and how it ended."""
+    """List administrative actions, newest first: who, what, when, and how it ended."""
     since_ms = 0 if since is None else max(0, int(time.time() * 1_000) - since * 1_000)
 
     async def read(client: ClusterClient) -> list[dict[str, Any]]:

@@ -117,9 +117,9 @@ def rebuild(
 
         async def write(opened: Catalog) -> int:
             request = {"cluster_id": cluster.cluster_id, "without": ", ".join(given_up)}
-            async with recorded(opened, "catalog rebuild", request) as act:
+            async with recorded(opened, "catalog rebuild", request) as action:
                 if now is not None and changes is not None:
-                    written = await write_changes(opened, now, changes, begin=act.begin)
+                    written = await write_changes(opened, now, changes, begin=action.begin)
                 else:
                     written = await write_catalog(
                         opened,
@@ -128,9 +128,9 @@ def rebuild(
                         nodes=[*nodes_of(cluster), *_joined_later(cluster, accounts)],
                         applications=[operator_of(layout)],
                         shared=shared,
-                        begin=act.begin,
+                        begin=action.begin,
                     )
-                act.facts.update(repositories=len(plan.decisions), keys_written=written)
+                action.facts.update(repositories=len(plan.decisions), keys_written=written)
             return written
 
         written = None if dry_run else _on_catalog(layout, cluster, write)

@@ -70,7 +70,7 @@ def print_plan(outcome: Outcome, *, is_json: bool) -> None:
         for doubt in decision.doubts:
             print_note(f"doubt: {_name(decision)}: {doubt}")
         if decision.doubts:
-            print_note("  " + "; ".join(f"{node}: {standing}" for node, standing in decision.standings))
+            print_note("  " + "; ".join(f"{node}: {state}" for node, state in decision.replica_states))
     if outcome.shared is not None:
         print_note(f"settings of the cluster: version {outcome.shared.version}, the newest that a node had noted")
     for one in outcome.missing:
@@ -130,6 +130,6 @@ def _describe_decision(decision: Decision, plan: RebuildPlan) -> dict[str, Any]:
         "consistent": list(_consistent(decision, plan)),
         "inconsistent": sorted(record.inconsistent),
         "reason": decision.reason,
-        "replicas": dict(decision.standings),
+        "replicas": dict(decision.replica_states),
         "doubts": list(decision.doubts),
     }

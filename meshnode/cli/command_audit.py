@@ -1,7 +1,7 @@
-"""Puts commands that write the catalog themselves on record, in the same log as the acts of administrators.
+"""Puts commands that write the catalog themselves on record, in the same log as the actions of administrators.
 
-    async with recorded(catalog, "catalog rebuild", facts) as act:
-        await act.begin()          before the first write; a command that finds nothing to write leaves no entry
+    async with recorded(catalog, "catalog rebuild", facts) as action:
+        await action.begin()          before the first write; a command that finds nothing to write leaves no entry
         ...                        how it ended is written at the end, errors too
 
 No key signs such a command: whoever may open the catalog may run it. So the entry says which user of which machine.
@@ -22,7 +22,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.cli.output import print_note
 from meshnode.core.audit import AuditEntry, bounded_facts, bounded_text
 from meshnode.engine.ground.system import SystemClock, SystemEntropy
-from meshnode.engine.orders.audit import BegunAct, add_entry, ended_entry, put_outcome
+from meshnode.engine.orders.audit import BegunAction, add_entry, ended_entry, put_outcome
 from meshnode.ports import Catalog
 
 _TRIES: Final = 3
@@ -38,7 +38,7 @@ class AuditedCommand:
     request: Mapping[str, object]
     facts: dict[str, object] = field(default_factory=dict)
     """What the command did; for the outcome."""
-    _begun: BegunAct | None = None
+    _begun: BegunAction | None = None
     _clock: SystemClock = field(default_factory=SystemClock)
 
     async def begin(self) -> None:
@@ -74,7 +74,7 @@ class AuditedCommand:
         )
         for tries_left in reversed(range(_TRIES)):
             try:
-                return await put_outcome(self.catalog, BegunAct(entry=ended, revision=begun.revision))
+                return await put_outcome(self.catalog, BegunAction(entry=ended, revision=begun.revision))
             except MeshError as error:
                 if not tries_left:
                     print_note(f"the audit log could not be told how this ended: {error}")
@@ -84,16 +84,16 @@ class AuditedCommand:
 @asynccontextmanager
 async def recorded(catalog: Catalog, command: str, request: Mapping[str, object]) -> AsyncIterator[AuditedCommand]:
     """Put the command inside on record, where it calls `begin`."""
-    act = AuditedCommand(catalog=catalog, command=command, request=request)
+    action = AuditedCommand(catalog=catalog, command=command, request=request)
     try:
-        yield act
+        yield action
     except MeshError as error:
-        await act.end(error.code, error.message)
+        await action.end(error.code, error.message)
         raise
     except Exception as error:
-        await act.end("INTERNAL", type(error).__name__)
+        await action.end("INTERNAL", type(error).__name__)
         raise
-    await act.end("OK", "")
+    await action.end("OK", "")
 
 
 def who_runs_this() -> str:

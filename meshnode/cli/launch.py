@@ -116,16 +116,16 @@ def fill_catalog(layout: Layout, cluster: ClusterFile, *, command: str, added: C
         catalog = await open_catalog(settings)
         try:
             request = {"cluster_id": cluster.cluster_id, "nodes": ", ".join(node.node for node in cluster.nodes)}
-            async with recorded(catalog, command, request) as act:
+            async with recorded(catalog, command, request) as action:
                 written = await initialise_cluster(
                     catalog,
                     settings=settings_of(cluster),
                     nodes=nodes_of(cluster),
                     applications=[operator_of(layout)],
                     added=added,
-                    begin=act.begin,
+                    begin=action.begin,
                 )
-                act.facts["keys_written"] = written
+                action.facts["keys_written"] = written
             return written
         finally:
             await catalog.close()

@@ -86,14 +86,14 @@ def replace_lost_nodes(layout: Layout, cluster: ClusterFile, nodes: Collection[N
 async def _list_keys(settings: CatalogSettings, keys: Mapping[NodeId, PrivateKey], command: str) -> None:
     catalog = await open_catalog(settings)
     try:
-        async with recorded(catalog, command, {"lost_nodes": ", ".join(keys)}) as act:
+        async with recorded(catalog, command, {"lost_nodes": ", ".join(keys)}) as action:
             for node, key in keys.items():
-                await _list_key(catalog, act, node, key.public_pem)
+                await _list_key(catalog, action, node, key.public_pem)
     finally:
         await catalog.close()
 
 
-async def _list_key(catalog: Catalog, act: AuditedCommand, node: NodeId, public_pem: str) -> None:
+async def _list_key(catalog: Catalog, action: AuditedCommand, node: NodeId, public_pem: str) -> None:
     """Let the catalog believe this key of the node and no other."""
     for _ in range(_PASSES_MAX):
         entry, rotation = await catalog.get([node_key(node), rotation_key(node)])
@@ -102,7 +102,7 @@ async def _list_key(catalog: Catalog, act: AuditedCommand, node: NodeId, public_
         listed = decode_node(entry.value)
         if listed.public_keys == (public_pem,):
             return
-        await act.begin()
+        await action.begin()
         writes = [Put(entry.key, encode_node(replace(listed, public_keys=(public_pem,))))]
         with suppress(OutcomeUnknown):
             await catalog.transact(

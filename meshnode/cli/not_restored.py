@@ -60,7 +60,7 @@ def list_missing(cluster: ClusterFile, settings: SharedSettings | None) -> list[
             "meshnode node drain NODE, meshnode node remove NODE",
         ),
         Missing("open invitations", "meshnode node invite"),
-        Missing("the record of administrative acts, up to now", "the nodes' logs have it: administrative_act_ended"),
+        Missing("the record of administrative actions, up to now", "the nodes' logs have it: administrative_act_ended"),
     ]
     if settings is None:
         missing.insert(

@@ -31,8 +31,8 @@ from meshnode.v1 import (
     tree_pb2,
 )
 
-_BACKUP_LIST_STANDINGS: Final = Method(
-    path="/mesh.v1.BackupService/ListStandings",
+_BACKUP_LIST_REPOSITORY_STATES: Final = Method(
+    path="/mesh.v1.BackupService/ListRepositoryStates",
     is_write=False,
     holder=(),
     name_field="",
@@ -55,16 +55,16 @@ class BackupService:
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
 
-    def list_standings(
-        self, request: backup_pb2.ListStandingsRequest, *, timeout_ms: int = STREAM_MS
-    ) -> AsyncIterator[backup_pb2.ListStandingsResponse]:
+    def list_repository_states(
+        self, request: backup_pb2.ListRepositoryStatesRequest, *, timeout_ms: int = STREAM_MS
+    ) -> AsyncIterator[backup_pb2.ListRepositoryStatesResponse]:
         """Every repository there is, by id, up to 1,000 a message.
 
         Each comes as it was at some moment of the call, so a generation that was seen before says that nothing was
         written since, and nothing has to be asked of a replica.
         """
         return self._caller.stream(
-            _BACKUP_LIST_STANDINGS, request, backup_pb2.ListStandingsResponse, timeout_ms=timeout_ms
+            _BACKUP_LIST_REPOSITORY_STATES, request, backup_pb2.ListRepositoryStatesResponse, timeout_ms=timeout_ms
         )
 
     def read_repository(
@@ -587,7 +587,7 @@ class ClusterService:
     async def list_audit(
         self, request: cluster_audit_pb2.ListAuditRequest, *, timeout_ms: int = CALL_MS
     ) -> cluster_audit_pb2.ListAuditResponse:
-        """Administrative acts, newest first: who did what, when, and how it ended."""
+        """Administrative actions, newest first: who did what, when, and how it ended."""
         return await self._caller.unary(
             _CLUSTER_LIST_AUDIT, request, cluster_audit_pb2.ListAuditResponse, timeout_ms=timeout_ms
         )

@@ -37,14 +37,14 @@ class Following:
         self._follow = follow
         self.points: dict[str, int] | None = None if follow.points is None else dict(follow.points)
         """Generations seen by repository id; None until the first stream stands."""
-        self._standings: dict[str, int] = {}
+        self._initial: dict[str, int] = {}
         """What the stream has said so far of where everything stands."""
 
     async def __aiter__(self) -> AsyncIterator[pb.Change | pb.Gap]:
         """Events from here on. Changes of one generation may come in parts (`has_more`), and again after a part."""
         pause_s = PAUSE_S
         while True:
-            self._standings = {}
+            self._initial = {}
             try:
                 async with aclosing(self._service.watch(self._request())) as responses:  # type: ignore[type-var]
                     async for response in responses:
@@ -74,11 +74,11 @@ class Following:
     def _event(self, response: pb.WatchResponse) -> pb.Change | pb.Gap | None:
         match response.WhichOneof("event"):
             case "standings":
-                self._standings.update((one.repository_id, one.generation) for one in response.standings.standings)
+                self._initial.update((one.repository_id, one.generation) for one in response.standings.standings)
                 if (
                     response.standings.is_last
                 ):  # whoever resumes without one of them is told of it from its first generation on
-                    self.points = self._standings
+                    self.points = self._initial
             case "change":
                 return response.change
             case "gap":

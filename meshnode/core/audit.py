@@ -1,4 +1,4 @@
-"""What the catalog keeps of administrative acts: numbered entries, and where their row begins and ends.
+"""What the catalog keeps of administrative actions: numbered entries, and where their row begins and ends.
 
     audit/head                        AuditHead: the next number, the oldest one that is kept
     audit/entries/<number, 16 digits> AuditEntry
@@ -38,12 +38,12 @@ class AuditHead:
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class AuditEntry:
-    """One administrative act."""
+    """One administrative action."""
 
     sequence: int
     """1 and up, without a gap over the whole cluster; 0 in a draft."""
     act_id: str
-    """Tells this act from every other one, also where it is not known whether it was written."""
+    """Tells this action from every other one, also where it is not known whether it was written."""
     at_ms: int
     """Wall clock of the node that took it."""
     node: str

@@ -30,7 +30,7 @@
     moves/progress                   MoveProgress (core/control.py): how far moves are, in the planner's words
     backups/report                   BackupReport (core/backup_report.py): what became of the last backup
     backups/runner                   who makes one now, bound to that node's lease
-    audit/head                       AuditHead: number of the next administrative act, and of the oldest one kept
+    audit/head                       AuditHead: number of the next administrative action, and of the oldest one kept
     audit/entries/<number>           AuditEntry (core/audit.py): who did what, and how it ended
 
 Values are JSON so that an operator can read them with the catalog's own tools. A decoder refuses what it does

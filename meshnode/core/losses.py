@@ -21,7 +21,7 @@ from meshnode.core.partition import Partition
 from meshnode.core.record import Record, consistent_nodes
 
 
-class Standing(Enum):
+class ReplicaCondition(Enum):
     """What a member's replica is, as far as it could be found out."""
 
     SOUND = "sound"
@@ -36,17 +36,17 @@ def obstacle_to_loss(
     chosen: NodeId,
     record: Record,
     partition: Partition,
-    standings: Mapping[NodeId, Standing],
+    conditions: Mapping[NodeId, ReplicaCondition],
     online: Collection[NodeId],
 ) -> str:
     """Why nothing may be given up yet, "" where it may. A replica that may still be the truth comes first."""
     if chosen not in partition.replicas:
         return f"{chosen} is no replica of this repository's partition"
     for node in consistent_nodes(record, partition):
-        standing = standings.get(node, Standing.SILENT)
-        if standing is Standing.SOUND:
+        condition = conditions.get(node, ReplicaCondition.SILENT)
+        if condition is ReplicaCondition.SOUND:
             return f"{node} is consistent and answers: nothing has to be given up, repair brings the others along"
-        if standing is Standing.SILENT and node in online:
+        if condition is ReplicaCondition.SILENT and node in online:
             return f"{node} is believed in and online but did not answer: reach it, or stop it for good, first"
     return ""
 

@@ -45,7 +45,7 @@ class Decision:
 
     record: Record
     reason: str
-    standings: tuple[tuple[NodeId, str], ...]
+    replica_states: tuple[tuple[NodeId, str], ...]
     """What each member and each holder has, in words."""
     doubts: tuple[str, ...] = ()
     """What an operator should know before anything is written."""
@@ -112,12 +112,12 @@ def plan_rebuild(
     readers = {account.node: frozenset(account.read_replica_of) for account in accounts}
     living = {repository: _living(repository, holders, truths, records.get(repository)) for repository in truths}
     places, own = place_families(accounts, layout, living)
-    standing = [
+    truth_places = [
         [(places[repository], node) for node, held in holders[repository].items() if stands_at(held, truth)]
         for repository, truth in truths.items()
         if not truth.is_deleted
     ]
-    partitions, moved = place_replicas([*layout.shared, *own], standing, layout, readers)
+    partitions, moved = place_replicas([*layout.shared, *own], truth_places, layout, readers)
     by_number = {partition.partition: partition for partition in partitions}
     heard = {account.node for account in accounts}
     decisions = [
@@ -195,7 +195,7 @@ def _on_no_disk(record: Record, partition: Partition, heard: set[NodeId]) -> Dec
     return Decision(
         record=replace(record, inconsistent=record.inconsistent | heard.intersection(partition.accountable)),
         reason=f"generation {record.generation}, as the catalog says",
-        standings=tuple((node, "no replica") for node in sorted(heard.intersection(partition.members))),
+        replica_states=tuple((node, "no replica") for node in sorted(heard.intersection(partition.members))),
         doubts=("no disk that was heard has anything of it",),
     )
 
@@ -231,7 +231,9 @@ def _decide(
     return Decision(
         record=record,
         reason=_reason(held, truth),
-        standings=tuple((node, _standing(held.get(node), truth)) for node in sorted({*held, *partition.members})),
+        replica_states=tuple(
+            (node, _replica_state(held.get(node), truth)) for node in sorted({*held, *partition.members})
+        ),
         doubts=tuple(_doubts(held, truth, record, partition, nodes_read)),
     )
 
@@ -281,7 +283,7 @@ def _reason(held: Holders, truth: Truth) -> str:
     )
 
 
-def _standing(held: ReplicaAccount | None, truth: Truth) -> str:
+def _replica_state(held: ReplicaAccount | None, truth: Truth) -> str:
     if held is None:
         return "no replica" if not truth.is_deleted else "nothing, as it should be"
     if held.trouble:

@@ -84,16 +84,16 @@ def place_families(
 
 def place_replicas(
     planned: Sequence[Partition],
-    standing: Iterable[Sequence[tuple[PartitionId, NodeId]]],
+    truth_places: Iterable[Sequence[tuple[PartitionId, NodeId]]],
     layout: Layout,
     readers: Mapping[NodeId, frozenset[PartitionId]],
 ) -> tuple[tuple[Partition, ...], list[str]]:
     """Each partition's replicas: as planned, unless the replicas turn out to be elsewhere. Read replicas stay what they
-    are, but for those that alone have something. `standing`: of each repository, where and on whose disk its truth is.
+    are, but for those that alone have something. `truth_places`: of each repository, where and on whose disk its truth is.
     """
     has: dict[PartitionId, Counter[NodeId]] = defaultdict(Counter)
     alone: set[tuple[PartitionId, NodeId]] = set()
-    for there in standing:
+    for there in truth_places:
         for number, node in there:
             has[number][node] += 1
         if all(number in readers.get(node, ()) for number, node in there):

@@ -51,7 +51,17 @@ from meshnode.ports.diffs import (
     Whitespace,
     Written,
 )
-from meshnode.ports.events import Change, Deleted, Event, Events, Gap, Heartbeat, Scope, Standing, Standings
+from meshnode.ports.events import (
+    Change,
+    Deleted,
+    Event,
+    Events,
+    Gap,
+    Heartbeat,
+    InitialPositions,
+    RepositoryPosition,
+    Scope,
+)
 from meshnode.ports.git_wire import CommandResult, FetchProtocol, Push, PushCommand, PushProtocol
 from meshnode.ports.imports import Imports, ImportSource
 from meshnode.ports.joining import InvitationOrder, Joined
@@ -229,6 +239,7 @@ __all__ = [
     "Identity",
     "ImportSource",
     "Imports",
+    "InitialPositions",
     "Inspection",
     "InvitationOrder",
     "Joined",
@@ -301,6 +312,7 @@ __all__ = [
     "ReplicaTrouble",
     "Replication",
     "RepositoryFactors",
+    "RepositoryPosition",
     "ResolveConflicts",
     "Revisions",
     "Router",
@@ -317,8 +329,6 @@ __all__ = [
     "StageMessage",
     "StageOpen",
     "StagePrepare",
-    "Standing",
-    "Standings",
     "TagObject",
     "Target",
     "Transport",

@@ -25,7 +25,7 @@ class Scope:
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class RepositoryPosition:
     """Where a repository stands in the catalog."""
 
     repository: RepositoryId
@@ -34,10 +34,10 @@ class Standing:
 
 
 @dataclass(frozen=True, slots=True)
-class Standings:
+class InitialPositions:
     """Where all followed repositories stand as following begins, in order of names."""
 
-    standings: tuple[Standing, ...]
+    positions: tuple[RepositoryPosition, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,14 +51,14 @@ class Change:
 class Deleted:
     """A repository is gone, and nobody remembers the round that deleted it."""
 
-    standing: Standing
+    position: RepositoryPosition
 
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """Writes after `after` up to the standing's generation that nobody remembers in detail."""
+    """Writes after `after` up to the position's generation that nobody remembers in detail."""
 
-    standing: Standing
+    position: RepositoryPosition
     after: Generation
 
 
@@ -67,7 +67,7 @@ class Heartbeat:
     """Nothing was reported for a while; following goes on."""
 
 
-Event = Standings | Change | Deleted | Gap | Heartbeat
+Event = InitialPositions | Change | Deleted | Gap | Heartbeat
 
 
 class Events(Protocol):
@@ -79,7 +79,7 @@ class Events(Protocol):
         """Events of the scope: at least once, in order within a repository, only what is published.
 
         `resume` has the last generation seen of each repository; those of the scope that it does not name come from
-        their first generation on. None: from now on, with `Standings` first. Ends when the node stops.
+        their first generation on. None: from now on, with `InitialPositions` first. Ends when the node stops.
 
         Raises:
             Overloaded: too many follow already.

@@ -8,17 +8,17 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
-class ListStandingsRequest(_message.Message):
+class ListRepositoryStatesRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
-class ListStandingsResponse(_message.Message):
+class ListRepositoryStatesResponse(_message.Message):
     __slots__ = ("repositories",)
     REPOSITORIES_FIELD_NUMBER: _ClassVar[int]
-    repositories: _containers.RepeatedCompositeFieldContainer[RepositoryStanding]
-    def __init__(self, repositories: _Optional[_Iterable[_Union[RepositoryStanding, _Mapping]]] = ...) -> None: ...
+    repositories: _containers.RepeatedCompositeFieldContainer[RepositoryState]
+    def __init__(self, repositories: _Optional[_Iterable[_Union[RepositoryState, _Mapping]]] = ...) -> None: ...
 
-class RepositoryStanding(_message.Message):
+class RepositoryState(_message.Message):
     __slots__ = ("id", "name", "generation", "refs_digest", "object_format", "fork_parent_id", "fork_root_id", "replication_factor", "head_chosen", "config")
     class ConfigEntry(_message.Message):
         __slots__ = ("key", "value")

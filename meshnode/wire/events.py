@@ -10,12 +10,12 @@ from meshnode.base.ids import Generation, RefValue, RepositoryId, RepositoryName
 from meshnode.core.positions import Seen
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import Round, WriteKind
-from meshnode.ports import Change, Deleted, Event, Gap, Heartbeat, Standing, Standings
+from meshnode.ports import Change, Deleted, Event, Gap, Heartbeat, InitialPositions, RepositoryPosition
 from meshnode.v1 import event_pb2 as pb
 from meshnode.wire.reads import generation_of
 
 POINTS_MAX: Final = 100_000
-STANDINGS_MAX: Final = 1_000
+POSITIONS_MAX: Final = 1_000
 """Most positions in one message: about 100 KB with ordinary names."""
 REFERENCES_MAX: Final = 5_000
 """Most references in one message: below 1 MB with ordinary names, 6 MB with the longest."""
@@ -60,28 +60,28 @@ def heartbeat_of(request: pb.WatchRequest) -> int:
 def event_messages(event: Event) -> Iterator[pb.WatchResponse]:
     """An event as messages: one, or more for long lists."""
     match event:
-        case Standings():
-            yield from _standings(event.standings)
+        case InitialPositions():
+            yield from _position_messages(event.positions)
         case Change():
             yield from _change(event.round)
         case Deleted():
-            standing = event.standing
+            position = event.position
             yield pb.WatchResponse(
                 change=pb.Change(
-                    repository_id=standing.repository,
-                    name=standing.name,
-                    generation=standing.generation,
+                    repository_id=position.repository,
+                    name=position.name,
+                    generation=position.generation,
                     kind=pb.Change.KIND_DELETED,
                 )
             )
         case Gap():
-            standing = event.standing
+            position = event.position
             yield pb.WatchResponse(
                 gap=pb.Gap(
-                    repository_id=standing.repository,
-                    name=standing.name,
+                    repository_id=position.repository,
+                    name=position.name,
                     after=event.after,
-                    generation=standing.generation,
+                    generation=position.generation,
                 )
             )
         case Heartbeat():
@@ -91,19 +91,19 @@ def event_messages(event: Event) -> Iterator[pb.WatchResponse]:
 def told_by(event: Event) -> list[tuple[RepositoryName, Seen]]:
     """The generations that an event tells of, each with the name of its repository."""
     match event:
-        case Standings():
-            standings: Sequence[Standing] = event.standings
+        case InitialPositions():
+            positions: Sequence[RepositoryPosition] = event.positions
         case Change():
             return [(event.round.name, Seen(event.round.repository, event.round.generation))]
         case Deleted() | Gap():
-            standings = [event.standing]
+            positions = [event.position]
         case Heartbeat():
             return []
-    return [(one.name, Seen(one.repository, one.generation)) for one in standings]
+    return [(one.name, Seen(one.repository, one.generation)) for one in positions]
 
 
-def _standings(standings: Sequence[Standing]) -> Iterator[pb.WatchResponse]:
-    for part, is_last in _parts(standings, STANDINGS_MAX):
+def _position_messages(positions: Sequence[RepositoryPosition]) -> Iterator[pb.WatchResponse]:
+    for part, is_last in _parts(positions, POSITIONS_MAX):
         yield pb.WatchResponse(
             standings=pb.Standings(
                 standings=[

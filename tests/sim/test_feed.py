@@ -14,7 +14,7 @@ from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.core.keys import RECORDS
 from meshnode.core.round import WriteKind
 from meshnode.engine.replica import feed as feed_module
-from meshnode.ports import Change, Deleted, Event, Gap, Heartbeat, Scope, Standings
+from meshnode.ports import Change, Deleted, Event, Gap, Heartbeat, InitialPositions, Scope
 from tests.sim.memory_cluster import MemoryCluster
 from tests.sim.virtual_time import run_virtual
 
@@ -62,9 +62,9 @@ class Follow:
             found.append(event.round.generation)
         return found
 
-    async def begin(self) -> Standings:
+    async def begin(self) -> InitialPositions:
         event = await self.next()
-        assert isinstance(event, Standings)
+        assert isinstance(event, InitialPositions)
         return event
 
 
@@ -86,8 +86,8 @@ def test_every_node_tells_every_write_in_order_also_one_without_a_replica() -> N
         for node in ("n1", "n2", "n4"):
             async with following(cluster, node) as follow:
                 before = await follow.begin()
-                assert [standing.name for standing in before.standings] == [NAME]
-                base = before.standings[0].generation
+                assert [position.name for position in before.positions] == [NAME]
+                base = before.positions[0].generation
                 for number in range(5):
                     await cluster.set_ref("n2", NAME, oid(base * 100 + number))
                 assert await follow.generations(5) == list(range(base + 1, base + 6))
@@ -120,8 +120,8 @@ def test_scope_of_one_repository_and_of_a_prefix_leave_the_rest_out() -> None:
             await cluster.create("n1", name)
         one = Scope(repository=await id_of(cluster, "a/one"))
         async with following(cluster, "n2", one) as single, following(cluster, "n1", Scope(prefix="a/")) as prefixed:
-            assert [standing.name for standing in (await single.begin()).standings] == ["a/one"]
-            assert [standing.name for standing in (await prefixed.begin()).standings] == ["a/one", "a/two"]
+            assert [position.name for position in (await single.begin()).positions] == ["a/one"]
+            assert [position.name for position in (await prefixed.begin()).positions] == ["a/one", "a/two"]
             for name in ("b/one", "a/two", "a/one"):
                 await cluster.set_ref("n1", name, oid(7))
             assert await names(single, 1) == ["a/one"]
@@ -227,7 +227,7 @@ def test_history_that_nobody_remembers_is_a_gap_and_following_goes_on() -> None:
         async with following(cluster, "n1", resume={repository: Generation(0)}) as follow:
             event = await follow.next()
             assert isinstance(event, Gap)
-            assert (event.after, event.standing.generation) == (0, record.generation)
+            assert (event.after, event.position.generation) == (0, record.generation)
             await cluster.set_ref("n2", NAME, oid(2))
             assert await follow.generations(1) == [record.generation + 1]
 
@@ -300,7 +300,7 @@ def test_followers_are_bounded() -> None:
         feed = cluster.engine("n1").feed
         watches = [feed.watch(EVERYTHING, None, HEARTBEAT_MS) for _ in range(feed_module.FOLLOWERS_MAX)]
         for watch in watches:
-            assert isinstance(await anext(watch), Standings)
+            assert isinstance(await anext(watch), InitialPositions)
         with pytest.raises(Overloaded):
             await anext(feed.watch(EVERYTHING, None, HEARTBEAT_MS))
         for watch in watches:

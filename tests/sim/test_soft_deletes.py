@@ -29,10 +29,10 @@ from meshnode.ports import (
     ConsistencyLevel,
     Delete,
     Heartbeat,
+    InitialPositions,
     Put,
     RefChange,
     Scope,
-    Standings,
     WriteResult,
 )
 from tests.sim.memory_cluster import MAIN, MemoryCluster
@@ -279,7 +279,7 @@ def test_a_write_that_was_under_way_is_refused_once_the_repository_is_deleted() 
 def test_followers_are_told_of_a_deletion_once() -> None:
     async def story(cluster: MemoryCluster) -> None:
         async with aclosing(cluster.engine("n2").feed.watch(Scope(), None, 1_000)) as events:
-            assert isinstance(await anext(events), Standings)
+            assert isinstance(await anext(events), InitialPositions)
             old = (await delete(cluster)).record.repository
             told = await anext(events)
             while isinstance(told, Heartbeat):

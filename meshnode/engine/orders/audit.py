@@ -1,9 +1,9 @@
-"""Puts administrative acts on record: before they begin, and again when they have ended.
+"""Puts administrative actions on record: before they begin, and again when they have ended.
 
     begin   read the head -> one transaction: head + 1, the entry, the oldest go    refused where that cannot be done
     finish  the same entry with its outcome                                         later where that cannot be done
 
-Rule: no act begins that is not on record, and an entry whose end cannot be written stays what it is: begun, end not
+Rule: no action begins that is not on record, and an entry whose end cannot be written stays what it is: begun, end not
 known. Entries outlive the node that wrote them; each is a log line of that node as well. See ADR 17.
 """
 
@@ -36,7 +36,7 @@ from meshnode.ports import Catalog, Clock, Compare, Delete, Entry, Put
 log = logging.getLogger("meshnode.audit")
 
 ATTEMPTS_MAX: Final = 32
-"""Tries to add an entry: each one lost means that another node's act got its number, so somebody went on."""
+"""Tries to add an entry: each one lost means that another node's action got its number, so somebody went on."""
 FINISH_WAIT_MS: Final = 1_000
 """How long an answer waits for its outcome to be on record."""
 RETRY_MS: Final = (250, 500, 1_000, 2_000, 5_000, *(15_000 for _ in range(40)))
@@ -48,8 +48,8 @@ _TASK: Final = "audit-outcome"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class BegunAct:
-    """An act that is on record and may begin."""
+class BegunAction:
+    """An action that is on record and may begin."""
 
     entry: AuditEntry
     revision: int
@@ -74,10 +74,10 @@ class AuditTrail:
     supervisor: Supervisor
     kept_max: int = KEPT_MAX
     _turn: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """One of this node's acts at a time: they would only take each other's number."""
+    """One of this node's actions at a time: they would only take each other's number."""
 
-    async def begin(self, draft: AuditEntry, *, timeout_ms: int) -> BegunAct:
-        """Put an act on record before it begins; `draft` has no number and no outcome.
+    async def begin(self, draft: AuditEntry, *, timeout_ms: int) -> BegunAction:
+        """Put an action on record before it begins; `draft` has no number and no outcome.
 
         Raises:
             CatalogUnavailable: it could not be recorded, so it must not begin.
@@ -91,13 +91,15 @@ class AuditTrail:
         except CatalogUnavailable as error:
             raise _not_recorded(draft, error.message) from error
 
-    async def finish(self, act: BegunAct, *, outcome: str, detail: str, facts: Mapping[str, str], took_ms: int) -> None:
-        """Record how an act ended; what the catalog does not take soon is written in the background. Never raises."""
-        ended = ended_entry(act.entry, outcome=outcome, detail=detail, facts=facts, took_ms=took_ms)
+    async def finish(
+        self, action: BegunAction, *, outcome: str, detail: str, facts: Mapping[str, str], took_ms: int
+    ) -> None:
+        """Record how an action ended; what the catalog does not take soon is written in the background. Never raises."""
+        ended = ended_entry(action.entry, outcome=outcome, detail=detail, facts=facts, took_ms=took_ms)
         is_full = self.supervisor.count(_TASK) >= UNFINISHED_MAX
         try:
             task = self.supervisor.spawn(
-                _TASK, self._write_outcome(BegunAct(entry=ended, revision=act.revision), is_full)
+                _TASK, self._write_outcome(BegunAction(entry=ended, revision=action.revision), is_full)
             )
         except RuntimeError:  # the node is closing: its log line is what is left
             _note_lost(ended, "the node stops")
@@ -122,7 +124,7 @@ class AuditTrail:
         known = [decode_entry(entry.value) for entry in entries if entry.key < entry_key(end)]
         return AuditPage(entries=known[::-1], before=start if start > head.oldest else 0)
 
-    async def _write_outcome(self, ended: BegunAct, is_once: bool) -> None:
+    async def _write_outcome(self, ended: BegunAction, is_once: bool) -> None:
         for wait_ms in (*(() if is_once else RETRY_MS), None):
             try:
                 return await put_outcome(self.catalog, ended)
@@ -133,7 +135,7 @@ class AuditTrail:
         return None
 
 
-async def add_entry(catalog: Catalog, draft: AuditEntry, *, kept_max: int = KEPT_MAX) -> BegunAct:
+async def add_entry(catalog: Catalog, draft: AuditEntry, *, kept_max: int = KEPT_MAX) -> BegunAction:
     """Give a draft its number and write it.
 
     Where the answer of a transaction was lost, the entry is looked for before it is written again, in the same read
@@ -159,14 +161,14 @@ async def add_entry(catalog: Catalog, draft: AuditEntry, *, kept_max: int = KEPT
         except OutcomeUnknown:
             revision = None
         if revision is not None:
-            return BegunAct(entry=entry, revision=revision)
+            return BegunAction(entry=entry, revision=revision)
         if key not in unsure:
             unsure.append(key)
     raise CatalogUnavailable("the audit log did not take an entry", attempts=ATTEMPTS_MAX)
 
 
-async def put_outcome(catalog: Catalog, ended: BegunAct) -> None:
-    """Write an act's outcome over its entry; one that has been trimmed meanwhile is not brought back.
+async def put_outcome(catalog: Catalog, ended: BegunAction) -> None:
+    """Write an action's outcome over its entry; one that has been trimmed meanwhile is not brought back.
 
     Raises:
         CatalogUnavailable, OutcomeUnknown: try again; done twice it is as done once.
@@ -176,16 +178,16 @@ async def put_outcome(catalog: Catalog, ended: BegunAct) -> None:
 
 
 def ended_entry(entry: AuditEntry, *, outcome: str, detail: str, facts: Mapping[str, str], took_ms: int) -> AuditEntry:
-    """The entry of an act that has ended."""
+    """The entry of an action that has ended."""
     return replace(
         entry, outcome=outcome, detail=bounded_text(detail), facts=bounded_facts(facts), took_ms=max(0, took_ms)
     )
 
 
-def _own_entry(entries: Sequence[Entry | None], draft: AuditEntry) -> BegunAct | None:
+def _own_entry(entries: Sequence[Entry | None], draft: AuditEntry) -> BegunAction | None:
     for found in entries:
         if found is not None and (entry := decode_entry(found.value)).act_id == draft.act_id:
-            return BegunAct(entry=entry, revision=found.revision)
+            return BegunAction(entry=entry, revision=found.revision)
     return None
 
 

@@ -84,11 +84,11 @@ class FormatRaise:
             request={"before": str(before), "after": str(level)},
             request_id="",
         )
-        act = await self.audit.begin(draft, timeout_ms=AUDIT_MS)
+        action = await self.audit.begin(draft, timeout_ms=AUDIT_MS)
 
         async def end(outcome: str, detail: str) -> None:
             took_ms = clock.monotonic_ms() - started_ms
-            await self.audit.finish(act, outcome=outcome, detail=detail, facts={}, took_ms=took_ms)
+            await self.audit.finish(action, outcome=outcome, detail=detail, facts={}, took_ms=took_ms)
 
         try:
             revision = await self.site.catalog.transact(compares, [write])

@@ -24,7 +24,7 @@ from meshnode.core.round import Round, WriteKind
 from meshnode.core.soft_delete import is_soft_deleted, name_before_delete
 from meshnode.engine.replica.remembered_rounds import RememberedRounds
 from meshnode.engine.replica.repository_positions import Follower, PositionsTable
-from meshnode.ports import Change, Deleted, Event, Gap, Heartbeat, Scope, Standing, Standings
+from meshnode.ports import Change, Deleted, Event, Gap, Heartbeat, InitialPositions, RepositoryPosition, Scope
 
 log = logging.getLogger("meshnode.engine")
 
@@ -70,7 +70,7 @@ class Feed:
                 follower.moved.clear()  # every record is looked at now; what moves from here on is noted again
                 records = list(self._table.records.values())
                 if resume is None:
-                    yield Standings(await in_background(len(records), told.begin, records))
+                    yield InitialPositions(await in_background(len(records), told.begin, records))
                 else:
                     for repository in await in_background(len(records), told.missed, records):
                         follower.note(repository)
@@ -126,10 +126,10 @@ class Feed:
                 return [Change(_as_told(round_)) for round_ in rounds]
             is_forgotten |= reached
         name = name_before_delete(record.repository, record.name)
-        standing = Standing(record.repository, name, record.generation)
+        position = RepositoryPosition(record.repository, name, record.generation)
         if not record.is_live:
-            return [Deleted(standing)]
-        return [Gap(standing, after)] if is_forgotten else None
+            return [Deleted(position)]
+        return [Gap(position, after)] if is_forgotten else None
 
 
 def _as_told(round_: Round) -> Round:
@@ -148,15 +148,15 @@ class _Told:
         self._known = set(generations)
         """Repositories the follower has heard of, and so must hear the end of."""
 
-    def begin(self, records: Iterable[Record]) -> tuple[Standing, ...]:
-        """Take everything as told that stands now; the standings of the scope, by name."""
+    def begin(self, records: Iterable[Record]) -> tuple[RepositoryPosition, ...]:
+        """Take everything as told that stands now; the positions of the scope, by name."""
         found = []
         for record in records:
             if record.is_live and self._scope.has(record.repository, record.name):
                 self._generations[record.repository] = record.generation
                 self._known.add(record.repository)
-                found.append(Standing(record.repository, record.name, record.generation))
-        return tuple(sorted(found, key=lambda standing: standing.name))
+                found.append(RepositoryPosition(record.repository, record.name, record.generation))
+        return tuple(sorted(found, key=lambda position: position.name))
 
     def missed(self, records: Iterable[Record]) -> list[RepositoryId]:
         """Those of which there is something to tell."""
@@ -180,8 +180,8 @@ class _Told:
             repository, name, generation = event.round.repository, event.round.name, event.round.generation
             is_end = event.round.kind is WriteKind.DELETE
         else:
-            standing = event.standing
-            repository, name, generation = standing.repository, standing.name, standing.generation
+            position = event.position
+            repository, name, generation = position.repository, position.name, position.generation
             is_end = isinstance(event, Deleted)
         self._generations[repository] = generation
         is_followed = self._scope.has(repository, name)

@@ -19,7 +19,7 @@ from typing import Final
 from meshnode.base.errors import Corrupt, Fenced, InvalidRequest, MeshError, NotFound, OutcomeUnknown
 from meshnode.base.ids import Generation, NodeId, RepositoryName, RoundId
 from meshnode.core.keys import partition_key, record_key
-from meshnode.core.losses import Standing, new_generation, obstacle_to_loss, record_after_loss
+from meshnode.core.losses import ReplicaCondition, new_generation, obstacle_to_loss, record_after_loss
 from meshnode.core.record import Record, consistent_nodes, encode_record
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.engine.ground.records import RecordAt, Records, listing_mark
@@ -97,10 +97,10 @@ class DataLosses:
         async with asyncio.TaskGroup() as group:
             asked = [group.create_task(self._describe(node, key, node in believed)) for node in nodes]
         accounts = {node: task.result() for node, task in zip(nodes, asked, strict=True)}
-        standings = {node: _standing(account, record) for node, account in accounts.items()}
+        conditions = {node: _condition(account, record) for node, account in accounts.items()}
         mine = accounts.get(self._own)
         obstacle = obstacle_to_loss(
-            chosen=self._own, record=record, partition=at.partition, standings=standings, online=self._online()
+            chosen=self._own, record=record, partition=at.partition, conditions=conditions, online=self._online()
         )
         chosen_generation = mine.generation if isinstance(mine, ReplicaDescription) else Generation(0)
         generations = {
@@ -254,14 +254,14 @@ def _description_of(copy: AsideCopy, node: NodeId) -> ReplicaDescription:
     )
 
 
-def _standing(account: ReplicaDescription | str | None, record: Record) -> Standing:
+def _condition(account: ReplicaDescription | str | None, record: Record) -> ReplicaCondition:
     if isinstance(account, str):
-        return Standing.SILENT
+        return ReplicaCondition.SILENT
     if account is None or account.problems or account.generation < record.generation:
-        return Standing.UNFIT
+        return ReplicaCondition.UNFIT
     is_other = account.generation == record.generation and account.refs_digest != record.refs_digest
     is_edited = account.digest_on_disk not in (None, account.refs_digest)
-    return Standing.UNFIT if is_other or is_edited else Standing.SOUND
+    return ReplicaCondition.UNFIT if is_other or is_edited else ReplicaCondition.SOUND
 
 
 def _trouble(account: ReplicaDescription | str | None) -> str:

@@ -53,7 +53,7 @@ class ApplicationsServicer:
 
 
 def _told(application: Application, call: Call) -> pb.Application:
-    """The application as a message; what it is goes into the record of the act."""
+    """The application as a message; what it is goes into the record of the action."""
     message = application_message(application)
     call.facts["application_role"] = application.role.value
     call.facts["keys"] = " ".join(key.key_id for key in message.keys)

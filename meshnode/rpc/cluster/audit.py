@@ -1,4 +1,4 @@
-"""Serves the part of ClusterService that tells of administrative acts."""
+"""Serves the part of ClusterService that tells of administrative actions."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class ClusterAuditServicer:
         self._audit = audit
 
     async def list_audit(self, request: pb.ListAuditRequest, _: Call) -> Answer:
-        """Administrative acts, newest first; a page may hold fewer than asked for, the last one has no token."""
+        """Administrative actions, newest first; a page may hold fewer than asked for, the last one has no token."""
         if request.since_ms < 0:
             raise InvalidRequest("since_ms is before 1970", since_ms=request.since_ms)
         size = page_size_of(request.page_size, default=PAGE_SIZE, largest=PAGE_SIZE_MAX)

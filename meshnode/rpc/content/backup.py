@@ -55,12 +55,14 @@ class BackupServicer:
     streams: StreamForwarder
     """Asks the node that leads writes last: `FollowersFirst`."""
 
-    async def list_standings(self, requests: AsyncIterator[pb.ListStandingsRequest], _: Call) -> AsyncIterator[Answer]:
+    async def list_repository_states(
+        self, requests: AsyncIterator[pb.ListRepositoryStatesRequest], _: Call
+    ) -> AsyncIterator[Answer]:
         """Every repository, a page a message."""
         await first_message(requests)
         async with closing(self.listing.pages()) as pages:
             async for page in pages:
-                yield await in_background(WORK * len(page), _standings_message, page)
+                yield await in_background(WORK * len(page), _states_message, page)
 
     async def read_repository(
         self, requests: AsyncIterator[pb.ReadRepositoryRequest], call: Call
@@ -140,13 +142,13 @@ def _references(snapshot: RefsSnapshot) -> list[tuple[RefName, ObjectId]]:
     return [(name, ObjectId(oid)) for name, oid in values if oid is not None]
 
 
-def _standings_message(page: Sequence[ListedRepository]) -> pb.ListStandingsResponse:
-    return pb.ListStandingsResponse(repositories=map(_standing, page))
+def _states_message(page: Sequence[ListedRepository]) -> pb.ListRepositoryStatesResponse:
+    return pb.ListRepositoryStatesResponse(repositories=map(_state_message, page))
 
 
-def _standing(listed: ListedRepository) -> pb.RepositoryStanding:
+def _state_message(listed: ListedRepository) -> pb.RepositoryState:
     record = listed.record
-    return pb.RepositoryStanding(
+    return pb.RepositoryState(
         id=record.repository,
         name=record.name,
         generation=record.generation,

@@ -1,8 +1,8 @@
-"""Puts every administrative act on record, for the pipeline: before the servicer is called, and when the call ends.
+"""Puts every administrative action on record, for the pipeline: before the servicer is called, and when the call ends.
 
     first message parsed -> CallAudit.begin: entry in the catalog, log line -> servicer -> AuditedCall.end: outcome in both
 
-What is an administrative act the protos say (`Method.is_audited`). A call that another node handed on is on record
+What is an administrative action the protos say (`Method.is_audited`). A call that another node handed on is on record
 where it came in. What is refused before it begins (token, role, draining) is a log line only: a stranger must not be
 able to fill the catalog, or to push out of it what was really done.
 """
@@ -19,7 +19,7 @@ from google.protobuf.message import Message
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.audit import FACTS_MAX, AuditEntry, bounded_facts
-from meshnode.engine.orders.audit import AuditTrail, BegunAct
+from meshnode.engine.orders.audit import AuditTrail, BegunAction
 from meshnode.ports import Clock, Entropy
 from meshnode.rpc.pipeline.call import Call
 from meshnode.rpc.pipeline.method import Method
@@ -28,7 +28,7 @@ from meshnode.telemetry.redaction import REDACTED, redact
 from meshnode.wire.status import Status
 
 BEGIN_MS: Final = 5_000
-"""How long an act waits to be on record: two requests of a catalog that is slow (`catalog.deadline_ms`)."""
+"""How long an action waits to be on record: two requests of a catalog that is slow (`catalog.deadline_ms`)."""
 LISTED_MAX: Final = 8
 """Items of a list that are told."""
 DEPTH_MAX: Final = 3
@@ -40,9 +40,9 @@ _LOG: Final = logger("meshnode.audit")
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class AuditedCall:
-    """An act that is on record and has not ended."""
+    """An action that is on record and has not ended."""
 
-    begun: BegunAct
+    begun: BegunAction
     call: Call
     audit: AuditTrail
     clock: Clock
@@ -69,7 +69,7 @@ class AuditedCall:
 
 
 class CallAudit:
-    """Puts acts on record as they begin."""
+    """Puts actions on record as they begin."""
 
     def __init__(self, *, own: NodeId, audit: AuditTrail, clock: Clock, entropy: Entropy) -> None:
         self._own = own
@@ -78,10 +78,10 @@ class CallAudit:
         self._entropy = entropy
 
     async def begin(self, request: Message, call: Call, *, key_id: str, peer: str) -> AuditedCall | None:
-        """Put what `request` asks for on record; None where it is no administrative act, or on record elsewhere.
+        """Put what `request` asks for on record; None where it is no administrative action, or on record elsewhere.
 
         Raises:
-            CatalogUnavailable: that cannot be done, so the act must not begin.
+            CatalogUnavailable: that cannot be done, so the action must not begin.
         """
         if not call.method.is_audited or call.is_forwarded or call.caller is None:
             return None
@@ -116,7 +116,7 @@ class CallAudit:
 
 
 def note_refused(method: Method, status: Status, *, who: str, peer: str) -> None:
-    """Log an act that was refused before it was on record."""
+    """Log an action that was refused before it was on record."""
     _LOG.warning(
         "administrative_act_refused",
         method=method.path,

@@ -58,7 +58,7 @@ class Method:
     is_introspection: bool = False
     """Health or reflection: may be open to callers without a token, and answers while the node drains."""
     is_audited: bool = False
-    """An administrative act: it is on record before it begins (`rpc/pipeline/call_audit.py`)."""
+    """An administrative action: it is on record before it begins (`rpc/pipeline/call_audit.py`)."""
     has_header: bool = False
     """The request's `header` says what is asked for, in its first message."""
     name_field: str = ""
@@ -146,9 +146,9 @@ def _name_field(asked: Descriptor, method: MethodDescriptor) -> str:
 
 
 def _is_audited(kind: Kind, role: CallerRole, *, is_said: bool) -> bool:
-    """Whether a method is an administrative act. What only reads is none; what nodes do among themselves neither.
+    """Whether a method is an administrative action. What only reads is none; what nodes do among themselves neither.
 
-    Nor is a join: strangers could fill the record with it. The act was the invitation, which tells who came in by it.
+    Nor is a join: strangers could fill the record with it. The action was the invitation, which tells who came in by it.
     """
     if kind is Kind.ACCESSOR or role in {CallerRole.NODE, CallerRole.INVITED}:
         return False

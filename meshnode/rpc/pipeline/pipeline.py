@@ -1,6 +1,6 @@
 """Runs every call through the same steps, so that no servicer can forget one.
 
-    token -> role -> draining, place -> first message parsed -> on record, where it is an administrative act
+    token -> role -> draining, place -> first message parsed -> on record, where it is an administrative action
           -> servicer -> status -> outcome on record -> signed trailer -> log line
 
 Messages are raw bytes here (`rpc/pipeline/call_messages.py`): what was signed is what is checked. Of `rpc/`, `except Exception`
@@ -151,7 +151,7 @@ class _Exchange:
             self._metadata.setdefault(key, value)
         self._verified: VerifiedRequest | None = None
         self._call: Call | None = None
-        self._act: AuditedCall | None = None
+        self._action: AuditedCall | None = None
         self._asked: Message | None = None
         self._notes = RequestNotes()
         self._peer = peer_of(context.peer())
@@ -225,14 +225,14 @@ class _Exchange:
         return self._call
 
     async def begin(self, request: Message) -> None:
-        """Take note of what is asked for, on record where it is an administrative act.
+        """Take note of what is asked for, on record where it is an administrative action.
 
         Raises:
             CatalogUnavailable: it cannot be put on record, so it must not begin.
         """
         self._asked = request
         if self._verified is not None and self._call is not None:
-            self._act = await self._pipeline.audit.begin(
+            self._action = await self._pipeline.audit.begin(
                 request, self._call, key_id=self._verified.key_id, peer=self._peer
             )
 
@@ -282,11 +282,11 @@ class _Exchange:
                 self._note(status)
 
     async def _end_act(self, status: Status) -> None:
-        """Say how an administrative act ended; once, whichever way the call ends."""
-        act, self._act = self._act, None
-        if act is not None:
+        """Say how an administrative action ended; once, whichever way the call ends."""
+        action, self._action = self._action, None
+        if action is not None:
             self._is_on_record = True
-            await act.end(status)
+            await action.end(status)
 
     async def _close(self, status: Status) -> None:
         if status is not OK and not self._method.is_streaming:

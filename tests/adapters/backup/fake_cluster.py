@@ -34,8 +34,8 @@ class Repository:
         lines = git(self.path, "for-each-ref", "--format=%(objectname) %(refname)").decode().splitlines()
         return {RefName(name): RefValue(oid) for oid, name in (line.split(" ") for line in lines)}
 
-    def listed(self) -> backup_pb2.RepositoryStanding:
-        return backup_pb2.RepositoryStanding(
+    def listed(self) -> backup_pb2.RepositoryState:
+        return backup_pb2.RepositoryState(
             id=self.id,
             name=self.name,
             generation=self.generation,
@@ -99,7 +99,7 @@ class FakeCluster:
     async def id(self) -> str:
         return CLUSTER_ID
 
-    async def list_repositories(self) -> list[backup_pb2.RepositoryStanding]:
+    async def list_repositories(self) -> list[backup_pb2.RepositoryState]:
         return [one.listed() for one in sorted(self.repositories.values(), key=lambda one: one.id)]
 
     async def read(self, name: str, known: Sequence[str]) -> AsyncIterator[backup_pb2.ReadRepositoryResponse]:

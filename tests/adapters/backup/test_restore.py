@@ -49,8 +49,8 @@ class NewCluster:
     async def _set_repository_factor(self, _: Any) -> None:
         raise InvalidRequest("too few nodes for the replication factor")
 
-    async def list_repositories(self) -> list[backup_pb2.RepositoryStanding]:
-        return [backup_pb2.RepositoryStanding(name=name) for name in self.bundles]
+    async def list_repositories(self) -> list[backup_pb2.RepositoryState]:
+        return [backup_pb2.RepositoryState(name=name) for name in self.bundles]
 
     async def create_from_bundle(self, messages: AsyncIterator[Any]) -> repository_pb2.CreateResponse:
         if self.failure is not None:

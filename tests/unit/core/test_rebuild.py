@@ -204,7 +204,7 @@ def test_a_damaged_replica_is_listed_with_its_trouble() -> None:
         node(N1, replica(5)), node(N2, replica(5)), node(N3, replica(5, digest_on_disk=None, trouble="no HEAD"))
     )
     assert decision.record.inconsistent == {N3}
-    assert dict(decision.standings)[N3] == "cannot be believed: no HEAD"
+    assert dict(decision.replica_states)[N3] == "cannot be believed: no HEAD"
 
 
 def test_a_deleted_repository_stays_deleted_although_a_node_slept_through_it() -> None:
@@ -233,7 +233,7 @@ def test_what_was_never_published_is_left_out() -> None:
 def test_a_replica_that_was_being_filled_is_listed() -> None:
     decision = decide(node(N1, replica(5)), node(N2, replica(5)), node(N3, replica(0)))
     assert decision.record.inconsistent == {N3}
-    assert dict(decision.standings)[N3] == "being filled"
+    assert dict(decision.replica_states)[N3] == "being filled"
 
 
 def test_a_lone_holder_is_believed_and_pointed_out() -> None:

@@ -40,7 +40,7 @@ from meshnode.ports import (
     Target,
     WriteResult,
 )
-from meshnode.ports.events import Scope, Standings
+from meshnode.ports.events import InitialPositions, Scope
 from meshnode.rpc.content.answer_cache import AnswerCache
 from meshnode.rpc.content.git_api import GitApi
 from meshnode.rpc.content.object_reads import ObjectReads
@@ -95,7 +95,7 @@ class NoEvents:
         assert scope
         assert heartbeat_ms >= 0
         if resume is None:
-            yield Standings(())
+            yield InitialPositions(())
 
 
 class NoOperations:

@@ -14,7 +14,7 @@ from meshnode.base.ids import Generation, NodeId, RepositoryId
 from meshnode.core.record import Record
 from meshnode.engine.replica.feed import Feed
 from meshnode.engine.replica.repository_positions import Follower
-from meshnode.ports import Heartbeat, Scope, Standings
+from meshnode.ports import Heartbeat, InitialPositions, Scope
 from tests.unit.core.builders import a_record
 
 MANY = 3_000
@@ -69,7 +69,7 @@ async def test_a_follower_is_told_of_all_or_asked_about_what_it_missed(is_resume
             assert nobody.asked == {behind}
         else:
             first = await anext(events)
-            assert isinstance(first, Standings)
-            assert len(first.standings) == MANY
+            assert isinstance(first, InitialPositions)
+            assert len(first.positions) == MANY
             assert isinstance(await anext(events), Heartbeat)
             assert not nobody.asked
