@@ -25,6 +25,7 @@ import aiohttp
 from redis.asyncio import Redis
 
 from tests.bench.measure import Row, Series
+from tests.bench.processor_limits import limited
 from tests.bench.run import Bench
 from tests.bench.users import USERS, WRITES, Users, make_repositories
 from tests.contract.etcd_cluster import EtcdCluster, EtcdMember
@@ -175,6 +176,7 @@ def measure(bench: Bench) -> None:
             etcd = stack.enter_context(closing(EtcdCluster(bench.work / f"etcd-{name}", 1)))
             etcd.start()
             cluster = stack.enter_context(running_cluster(bench.work / name, environment=settings, catalog=etcd.url))
+            print(f"  processor limits of the {name} nodes: {stack.enter_context(limited(cluster))}", flush=True)
             users = Users.of(cluster, make_repositories(cluster, bench.work / f"source-{name}"))
             ways.append(Way(name, users, (*etcd.members, *([redis] if settings else []))))
         asyncio.run(_measure(bench, *ways, redis))
