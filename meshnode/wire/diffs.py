@@ -35,6 +35,7 @@ FILES_MAX: Final = 50_000
 LINES_MAX: Final = 1_000_000
 BYTES_MAX: Final = 256 << 20
 
+HEADS_CACHED: Final = 4_096
 MODES_CACHED: Final = 256
 """Pairs of modes; nearly all files have one of ten."""
 
@@ -155,12 +156,18 @@ def parts_bytes(parts: Iterable[DiffPart]) -> bytes:
     pieces: list[bytes] = []
     for part in parts:
         written = part.written or Written()
-        if not written.data or written.file != part.file:
+        if not written.data or (written.file is not part.file and written.file != part.file):
             head = b"" if part.file is None else _field(_PART_FILE, _file_bytes(part.file))
             written.file, written.data = part.file, head + _content_message(part).SerializeToString()
-        index = _PART_INDEX + varint(part.index)
-        pieces += _PART, varint(len(index) + len(written.data)), index, written.data
+        pieces += _part_head(part.index, len(written.data)), written.data
     return b"".join(pieces)
+
+
+@lru_cache(HEADS_CACHED)
+def _part_head(index: int, size: int) -> bytes:
+    """What stands before the rest of a part, of `size` bytes."""
+    field = _PART_INDEX + varint(index)
+    return _PART + varint(len(field) + size) + field
 
 
 def _content_message(part: DiffPart) -> diff_pb2.FilePart:

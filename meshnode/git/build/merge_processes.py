@@ -140,7 +140,7 @@ class MergeProcesses:
                 deadline_ms=STEP_MS,
                 config=(*CONFIG, f"attr.tree={empty_tree(object_format)}"),  # git 2.43 to 2.45 read HEAD's attributes
                 is_bulk=False,
-                is_unbuffered=True,
+                buffer_bytes=0,
             )
         except BaseException:
             await _remove(path)
@@ -163,7 +163,7 @@ class MergeProcesses:
     async def _ask(self, merger: _Merger, ours: ObjectId, theirs: ObjectId) -> MergedTree:
         process, is_kept = merger.process, False
         merger.merges += 1
-        quick_ms = self._quick_ms if self._replicas.commands.can_unbuffer else 0
+        quick_ms = self._quick_ms if self._replicas.commands.can_set_buffer else 0
         timer = asyncio.get_running_loop().call_later(quick_ms / 1_000, merger.end_input)
         try:
             with contextlib.suppress(BrokenPipeError):  # it has ended, and its output says so

@@ -74,17 +74,16 @@ class GitCommands:
         if git is None:
             raise MeshError("git is not installed", path=path)
         self._git = git
-        stdbuf = shutil.which("stdbuf", path=path)
-        self._unbuffered = () if stdbuf is None else (stdbuf, "-o0")
+        self._stdbuf = shutil.which("stdbuf", path=path)
         self._path = path
         self._inherited: tuple[int, ...] = ()
         self._runs = _Places(concurrency_max, queue_max)
         self._streams = _Places(streams_max, queue_max)
 
     @property
-    def can_unbuffer(self) -> bool:
+    def can_set_buffer(self) -> bool:
         """Whether this machine has coreutils' `stdbuf`; a git that is linked statically does not heed it."""
-        return bool(self._unbuffered)
+        return self._stdbuf is not None
 
     def hand_down(self, descriptor: int) -> None:
         """Let every process inherit a descriptor, by which it is known when this one is gone (`git/process/orphans.py`)."""
@@ -146,13 +145,13 @@ class GitCommands:
         config: Sequence[str] = (),
         stdin: bool = True,
         is_bulk: bool = True,
-        is_unbuffered: bool = False,
+        buffer_bytes: int | None = None,
         on_stderr: OnStderr | None = None,
     ) -> GitProcess:
         """Start `git <args>` with pipes; the caller owns it: `async with await commands.open(...) as process`.
 
         `stdin` False gives it an empty input, `is_bulk` False small pipes. `on_stderr` is called with each line of
-        standard error. `is_unbuffered` has git write its output as it comes, as far as `can_unbuffer` says.
+        standard error. `buffer_bytes` is how much output git gathers before it writes, as far as `can_set_buffer` says.
 
         Raises:
             DeadlineExceeded: no place came free within `deadline_ms`.
@@ -166,7 +165,7 @@ class GitCommands:
             has_stdin=stdin,
             is_bulk=is_bulk,
             on_stderr=on_stderr,
-            launcher=self._unbuffered if is_unbuffered else (),
+            launcher=() if buffer_bytes is None or self._stdbuf is None else (self._stdbuf, f"-o{buffer_bytes}"),
         )
 
     async def _spawn(

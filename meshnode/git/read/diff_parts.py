@@ -19,6 +19,9 @@ PORTION_FILES: Final = 500
 LINE_COST: Final = 8
 """Bytes a line costs beside its content, so that many empty lines make no endless portion."""
 
+_TYPE_CHANGED: Final = ChangeKind.TYPE_CHANGED
+"""Looked up once: a member of an enum costs as much as a call."""
+
 
 class DiffParts:
     """Takes the events of one patch; gives portions of parts."""
@@ -62,7 +65,9 @@ class DiffParts:
                 self._part.hunks.append(event)
         elif isinstance(event, PatchBegins):
             if event.index >= self._next:  # else the second patch of a changed type
-                self._begin(event.index)
+                if self._go_to(event.index):
+                    self._part = DiffPart(event.index, self._files[event.index])
+                    self._portion.append(self._part)
                 self._file = _Tally()
             self._hunk = None
         else:
@@ -70,22 +75,22 @@ class DiffParts:
 
     def _add_whole(self, patch: WholePatch) -> None:
         """Take a patch as it is, where no limit cuts it and no second one follows; else piece by piece."""
-        change, limits, file = patch.change, self._limits, self._files[patch.index]
+        index, change, limits = patch.index, patch.change, self._limits
+        file, lines, size = self._files[index], change.lines, change.size
         if (
-            change.lines <= min(limits.file_lines_max, limits.lines_max - self._lines)
-            and change.size <= min(limits.file_bytes_max, limits.bytes_max - self._bytes)
-            and file.kind is not ChangeKind.TYPE_CHANGED
+            lines <= limits.file_lines_max
+            and size <= limits.file_bytes_max
+            and self._lines + lines <= limits.lines_max
+            and self._bytes + size <= limits.bytes_max
+            and file.kind is not _TYPE_CHANGED
         ):
-            self._begin(patch.index)
-            if self._part is not None:
-                self._part.hunks, self._part.end = change.hunks, change.end
-                self._part.written = change.written
-                self._lines += change.lines
-                self._bytes += change.size
-                self._portion_bytes += change.size + LINE_COST * change.lines
+            if self._go_to(index):
+                self._portion.append(DiffPart(index, file, change.hunks, change.end, change.written))
+                self._lines += lines
+                self._bytes += size
+                self._portion_bytes += size + LINE_COST * lines
                 self._sum.additions += change.end.additions
                 self._sum.deletions += change.end.deletions
-                self._part = self._hunk = None
             return
         pieces: list[PatchEvent] = [PatchBegins(patch.index), *change.pieces()]
         for piece in [*pieces, BINARY_DIFFERS] if change.end.is_binary else pieces:
@@ -113,17 +118,19 @@ class DiffParts:
         )
         return self._handed_out(), summary
 
-    def _begin(self, index: int) -> None:
-        self._close()
-        while self._next < min(index, self._limits.files_max):  # files whose changes do not count
+    def _go_to(self, index: int) -> bool:
+        """End all files before this one; whether it may be told."""
+        if self._part is not None:
+            self._close()
+        files_max = self._limits.files_max
+        while self._next < index and self._next < files_max:  # files whose changes do not count
             self._list(is_counted=True)
-        if index >= self._limits.files_max:
+        if index >= files_max:
             self.limit = DiffLimit.FILES
-            return
+            return False
         self._flush()
         self._next = index + 1
-        self._part = DiffPart(index, self._files[index])
-        self._portion.append(self._part)
+        return True
 
     def _add(self, event: HunkLines) -> None:
         part, hunk, file, limits = self._part, self._hunk, self._file, self._limits

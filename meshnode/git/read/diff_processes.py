@@ -43,7 +43,7 @@ PAIRS_MAX: Final = 400
 """Most pairs in one question: less than the 64 KiB a pipe holds, so they are out of our hands before git, whose output
 pipe may be full, has read the first of them."""
 PIECE_BYTES: Final = 32 << 10
-"""Least part of an answer that is handed on while more is to come."""
+"""How much of an answer is handed on at once while more is to come."""
 REUSE_BYTES_MAX: Final = 4 << 20
 """Longest answer after which a process is used again: git keeps the memory that it took for it."""
 WHAT: Final = "compare trees"
@@ -141,6 +141,7 @@ class DiffProcesses:
             git_dir=path,
             environment={**PLAIN, "GIT_SHALLOW_FILE": ""},  # a commit's parents are those it names
             deadline_ms=LIFETIME_MS,
+            buffer_bytes=PIECE_BYTES,
         )
         return _Differ(process, path, birth_of(path), Watch(process, self._niceness))
 
@@ -227,12 +228,12 @@ class _Differ:
             self.process.terminate()
 
     async def more(self) -> bytes:
-        """What came of the answer meanwhile, at least `PIECE_BYTES` unless it ends; sets `is_over` with the last of it.
+        """What came of the answer meanwhile, about `PIECE_BYTES` or more unless it ends; sets `is_over` with the last of it.
 
-        Git writes 4 KiB at a time, each of which would cost as much to hand on as to read.
+        Left to itself git writes 4 KiB at a time, each of which would cost as much to hand on as to read.
         """
         held = self._held
-        while not self.is_over and len(held) < PIECE_BYTES + len(self._end):
+        while not self.is_over and len(held) < PIECE_BYTES - len(self._header):
             chunk = await self.process.read(CHUNK_BYTES)
             if not chunk:
                 raise await self._failure()

@@ -11,6 +11,7 @@ lines of each kind as its own header says.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Final
 
 from meshnode.base.errors import MeshError
@@ -25,7 +26,7 @@ from meshnode.git.read.patch_text import (
     parse_lines,
     unreadable,
 )
-from meshnode.git.read.raw_diff import RawReader
+from meshnode.git.read.raw_diff import CACHED_BYTES_MAX, FILES_CACHED, RawReader
 from meshnode.ports import ChangedFile, ChangeKind, Hunk
 
 LINE_BYTES_MAX: Final = 1 << 20
@@ -36,6 +37,8 @@ _QUOTED: Final = [_ESCAPES.get(byte) or b"\\%03o" % byte for byte in range(256)]
 
 _ODD: Final = re.compile(rb"[^ !#-\[\]-~]")
 """A byte that is not written as it is."""
+_TYPE_CHANGED: Final = ChangeKind.TYPE_CHANGED
+"""Looked up once: a member of an enum costs as much as a call."""
 _PATCH: Final = b"\ndiff --git "
 
 
@@ -129,14 +132,13 @@ class PatchReader:
         rest, *patches = block.split(_PATCH)
         if rest:
             self._hunks(rest, events, is_cut=is_cut)
-        for number, patch in enumerate(patches, start=1):
-            end = _find(patch, b"\n", 0)
-            begins = self._begin(patch[:end])
-            if number < len(patches):
-                events.append(WholePatch(begins.index, self._memory.read(patch[end:])))
-            else:  # it may go on
-                events.append(begins)
-                self._hunks(patch[end:], events, is_cut=is_cut)
+        for patch in patches[:-1]:
+            names = patch.partition(b"\n")[0]
+            events.append(WholePatch(self._begin(names), self._memory.read(patch[len(names) :])))
+        if patches:  # the last one may go on
+            names = patches[-1].partition(b"\n")[0]
+            events.append(PatchBegins(self._begin(names)))
+            self._hunks(patches[-1][len(names) :], events, is_cut=is_cut)
 
     def _hunks(self, block: bytes, events: list[PatchEvent], *, is_cut: bool) -> None:
         """Read lines of one patch below its first one."""
@@ -167,17 +169,18 @@ class PatchReader:
             raise unreadable(found.lines[-1])
         return found
 
-    def _begin(self, names: bytes) -> PatchBegins:
-        """`names`: both paths as the first line of a patch has them."""
+    def _begin(self, names: bytes) -> int:
+        """The index of the file whose patch begins. `names`: both paths as the first line of a patch has them."""
         self._check_whole(names)
-        start = self._next
-        if start and self.files[start - 1].kind is ChangeKind.TYPE_CHANGED:
+        start, files = self._next, self.files
+        if start and files[start - 1].kind is _TYPE_CHANGED:
             start -= 1  # two patches of one record: the one that began last may begin again
-        for index in range(start, len(self.files)):
-            if _names(self.files[index]) == names:
+        for index in range(start, len(files)):
+            old, new = files[index].old_path, files[index].new_path
+            if (_cached_names if len(old) + len(new) <= CACHED_BYTES_MAX else _names)(old, new) == names:
                 self._next = index + 1
                 self._has_begun, self._is_in_hunks = True, False
-                return PatchBegins(index)
+                return index
         raise MeshError("git gave a patch of a file it did not list", line=repr(names[:200]))
 
     def _check_whole(self, line: bytes) -> None:
@@ -186,22 +189,19 @@ class PatchReader:
             raise unreadable(line)
 
 
-def _find(block: bytes, part: bytes, start: int) -> int:
-    """Where a part begins; where there is none, the end."""
-    found = block.find(part, start)
-    return len(block) if found < 0 else found
-
-
 def first_line(file: ChangedFile) -> bytes:
     """The line that begins the patch of a file."""
-    return b"diff --git " + _names(file)
+    return b"diff --git " + _names(file.old_path, file.new_path)
 
 
-def _names(file: ChangedFile) -> bytes:
-    old, new = file.old_path or file.new_path, file.new_path or file.old_path
+def _names(old_path: bytes, new_path: bytes) -> bytes:
+    old, new = old_path or new_path, new_path or old_path
     if old == new and not _ODD.search(old):
         return b"a/%b b/%b" % (old, old)
     return _quoted(b"a/" + old) + b" " + _quoted(b"b/" + new)
+
+
+_cached_names: Final = lru_cache(FILES_CACHED)(_names)
 
 
 def _quoted(path: bytes) -> bytes:

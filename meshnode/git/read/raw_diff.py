@@ -12,10 +12,16 @@ Source: git-diff-tree(1) "RAW OUTPUT FORMAT".
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Final
 
 from meshnode.base.errors import MeshError
 from meshnode.ports import ChangedFile, ChangeKind
+
+FILES_CACHED: Final = 4_096
+"""Long diffs have most of their files in common with those before them."""
+CACHED_BYTES_MAX: Final = 512
+"""What is longer than this is not kept for a file."""
 
 _RECORD: Final = re.compile(
     rb":([0-7]{6}) ([0-7]{6}) ([0-9a-f]+) ([0-9a-f]+) (?:([ADMT])[0-9]*|([RC])([0-9]*)\0([^\0]+))\0([^\0]+)\0"
@@ -49,8 +55,8 @@ class RawReader:
         while at < size:
             record = _RECORD.match(data, at)
             if record is not None:
-                found.append(_file(record))
-                at = record.end()
+                begin, at = at, record.end()
+                found.append((_cached_file if at - begin <= CACHED_BYTES_MAX else _file)(record.groups()))
             elif data.startswith(b":", at):
                 _check_begun(data, at, b"\0", _RECORD_NULS)
                 break
@@ -86,8 +92,8 @@ def _check_begun(data: bytes, at: int, separator: bytes, most: int) -> None:
         raise MeshError("git gave a raw diff that cannot be read", record=repr(data[at : at + 200]))
 
 
-def _file(record: re.Match[bytes]) -> ChangedFile:
-    old_mode, new_mode, old, new, letter, moved, similarity, source, path = record.groups()
+def _file(fields: tuple[bytes, ...]) -> ChangedFile:
+    old_mode, new_mode, old, new, letter, moved, similarity, source, path = fields
     kind = _KINDS[letter or moved]
     old_oid, new_oid = old.decode("ascii"), new.decode("ascii")
     return ChangedFile(
@@ -100,3 +106,6 @@ def _file(record: re.Match[bytes]) -> ChangedFile:
         new_oid if new_oid.strip("0") else "",
         int(similarity or 0),
     )
+
+
+_cached_file: Final = lru_cache(FILES_CACHED)(_file)
