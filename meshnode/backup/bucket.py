@@ -21,6 +21,8 @@ from typing import Any, Final
 from urllib.parse import unquote
 
 from meshnode.backup.storage import FileMissing, StorageFailed, StoredFile
+from meshnode.base.errors import InvalidRequest
+from meshnode.base.texts import read_text
 
 SCHEMES: Final = ("s3", "gs", "az")
 _PART_BYTES: Final = 8 << 20
@@ -227,8 +229,14 @@ def _credentials(url: str, environment: Mapping[str, str]) -> dict[str, str]:
         profile = environment.get("AWS_PROFILE") or "default"
         parser = configparser.RawConfigParser()
         try:
-            parser.read(file)
-        except configparser.Error as error:
+            parser.read_string(read_text(file))
+        except FileNotFoundError:
+            pass
+        except (OSError, InvalidRequest) as error:
+            raise StorageFailed(
+                "the credentials file cannot be read", file=str(file), cause=_first_line(error), advice="correct it"
+            ) from error
+        except configparser.Error as error:  # its words would show a line of the file
             raise StorageFailed("the credentials file cannot be read", file=str(file), advice="correct it") from error
         if parser.has_option(profile, "aws_access_key_id"):
             names = {

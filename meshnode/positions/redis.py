@@ -23,7 +23,9 @@ from redis.asyncio.sentinel import Sentinel
 from redis.backoff import NoBackoff
 from redis.exceptions import AuthenticationError, NoScriptError, RedisError
 
+from meshnode.base.errors import InvalidRequest
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.texts import read_text
 from meshnode.config import PositionSettings
 from meshnode.config.checks import parse_address
 from meshnode.core.positions import Seen
@@ -169,12 +171,16 @@ class RedisPositions:
                 raise PositionsUnavailable("the store does not know the epoch: it is another process") from error
             except AuthenticationError as error:
                 raise PositionsUnavailable(f"the user or the password is refused: {error}") from error
-            except (RedisError, OSError, TimeoutError, ValueError) as error:
+            except (RedisError, OSError, TimeoutError, ValueError, InvalidRequest) as error:
                 raise PositionsUnavailable(f"{type(error).__name__}: {error}") from error
 
 
 def _open(settings: PositionSettings) -> tuple[Any, ...]:
-    """A client for what `positions.url` names, and what it needs; they connect when it is used. Raises OSError, ValueError."""
+    """A client for what `positions.url` names, and what it needs; they connect when it is used.
+
+    Raises:
+        OSError, ValueError, InvalidRequest: a setting is wrong, or a file that one names.
+    """
     scheme, _, rest = settings.url.partition("://")
     hosts, _, path = rest.partition("/")
     addresses = [parse_address(one) for one in hosts.split(",")]
@@ -182,12 +188,14 @@ def _open(settings: PositionSettings) -> tuple[Any, ...]:
     if scheme.startswith("rediss"):
         secure = {
             "ssl": True,
-            "ssl_ca_certs": settings.ca_file or None,
-            "ssl_certfile": settings.cert_file or None,
-            "ssl_keyfile": settings.key_file or None,
+            "ssl_ca_data": read_text(Path(settings.ca_file)).encode("ascii", "ignore").decode()
+            if settings.ca_file
+            else None,
+            "ssl_certfile": _checked_pem(settings.cert_file),
+            "ssl_keyfile": _checked_pem(settings.key_file),
         }
     common: dict[str, Any] = {"socket_timeout": TIMEOUT_S, "socket_connect_timeout": TIMEOUT_S, "protocol": 2, **secure}
-    password = Path(settings.password_file).read_text(encoding="utf-8").strip() if settings.password_file else None
+    password = read_text(Path(settings.password_file)).strip() if settings.password_file else None
     known: dict[str, Any] = {"username": settings.username or None, "password": password}
     retry = Retry(NoBackoff(), 0)  # a change that is sent again could take effect twice
     if scheme.endswith("+cluster"):
@@ -201,6 +209,13 @@ def _open(settings: PositionSettings) -> tuple[Any, ...]:
         return sentinel.master_for(service, db=int(database or 0)), sentinel
     ((host, port),) = addresses
     return (Redis(host=host, port=port, db=int(path or 0), retry=retry, **direct, **known),)
+
+
+def _checked_pem(file: str) -> str | None:
+    """A file that OpenSSL opens by itself, and would only call "PEM lib". Raises OSError, InvalidRequest."""
+    if file and b"\0" in Path(file).read_bytes():
+        raise InvalidRequest("not UTF-8: it has zero bytes, as UTF-16 has; save it as UTF-8", file=file)
+    return file or None
 
 
 def _sha(script: str) -> str:

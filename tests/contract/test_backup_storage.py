@@ -198,8 +198,13 @@ def test_keys_come_from_the_usual_file(tmp_path: Path, monkeypatch: pytest.Monke
             open_storage(url)
     file = tmp_path / ".aws/credentials"
     file.parent.mkdir()
-    file.write_text("[default]\naws_access_key_id = a\naws_secret_access_key = b\n[other]\n")
-    assert open_storage("s3://backups/x").url == "s3://backups/x"
+    text = "[default]\naws_access_key_id = a\naws_secret_access_key = b\n[other]\n# Müller\n"
+    file.write_text(text, encoding="cp1252")
+    with pytest.raises(StorageFailed, match="save it as UTF-8"):
+        open_storage("s3://backups/x")
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        file.write_text(text, encoding=encoding, newline="\r\n")
+        assert open_storage("s3://backups/x").url == "s3://backups/x"
     monkeypatch.setenv("AWS_PROFILE", "other")
     with pytest.raises(StorageFailed, match="no credentials"):
         open_storage("s3://backups/x")

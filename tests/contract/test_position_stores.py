@@ -178,7 +178,13 @@ async def test_a_wrong_password_is_told(tmp_path: Path, settings: dict[str, str]
     try:
         with pytest.raises(PositionsUnavailable, match=reason):
             await store.check()
-        await good.check()
+        for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+            (tmp_path / "right").write_text("right\r\n", encoding=encoding)
+            await good.check()
+            await good.close()
+        (tmp_path / "right").write_text("right\n", encoding="utf-16-le")
+        with pytest.raises(PositionsUnavailable, match="save it as UTF-8"):
+            await good.check()
     finally:
         await store.close()
         await good.close()

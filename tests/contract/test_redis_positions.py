@@ -99,6 +99,11 @@ async def test_a_cluster_keeps_each_entry_on_its_shard(tmp_path: Path) -> None:
         cluster.close()
 
 
+def save_again(file: Path | str, encoding: str) -> None:
+    """As an editor of Windows does."""
+    Path(file).write_text(Path(file).read_text("utf-8-sig"), encoding=encoding, newline="\r\n")
+
+
 async def test_tls_with_the_right_authority_is_taken_and_with_another_refused(tmp_path: Path) -> None:
     ours, other = Authority(tmp_path, "ours"), Authority(tmp_path, "other")
     certificate, key = ours.issue("redis")
@@ -114,6 +119,14 @@ async def test_tls_with_the_right_authority_is_taken_and_with_another_refused(tm
             assert await store.swap("e", "k", None, b"a") == b"a"
         async with store_at(url, ca_file=str(other.file), **shown) as store:
             with pytest.raises(PositionsUnavailable, match="certificate"):
+                await store.check()
+        for file in (ours.file, *shown.values()):
+            save_again(file, "utf-16" if file == ours.file else "utf-8-sig")
+        async with store_at(url, ca_file=str(ours.file), **shown) as store:
+            await store.check()
+        save_again(shown["key_file"], "utf-16")
+        async with store_at(url, ca_file=str(ours.file), **shown) as store:
+            with pytest.raises(PositionsUnavailable, match="save it as UTF-8"):
                 await store.check()
     finally:
         server.kill()
