@@ -1,4 +1,4 @@
-"""Real Git on a cluster whose reads follow users' positions, kept in a file beside the catalog."""
+"""Real Git on a cluster whose reads follow users' positions, kept in a file beside the catalog or in Redis."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.contract.redis_server import RedisServer
 from tests.e2e.cluster import Cluster, git, running_cluster
 from tests.e2e.waiting import wait_until
 
@@ -60,3 +61,35 @@ def test_a_user_finds_what_they_pushed_at_any_node_without_the_catalog(cluster: 
         return any(share["way"] == "avoided" for share in cluster.json("cluster", "reads")["shares"])
 
     wait_until(do_reads_go_round_it, what="a read that comes to n2 is answered elsewhere")
+
+
+def test_nodes_say_that_redis_refuses_them_serve_on_and_take_a_corrected_password(work: Path, tmp_path: Path) -> None:
+    redis = RedisServer(tmp_path / "redis", {"requirepass": "sesame"})
+    password = tmp_path / "password"
+    password.write_text("barley\n")
+    environment = {
+        "MESHNODE_READS__BY": "position",
+        "MESHNODE_POSITIONS__URL": f"redis://{redis.address}",
+        "MESHNODE_POSITIONS__PASSWORD_FILE": str(password),
+    }
+    redis.start()
+    try:
+        with running_cluster(tmp_path / "mesh", nodes=1, environment=environment) as cluster:
+            token = cluster.meshnode("token", "create-user", "--user", "ann", "--scope", "write").stdout.split()[-1]
+            git("-c", f"http.extraHeader=Authorization: Bearer {token}", "push", cluster.url(1, NAME), "main", cwd=work)
+            refs = f"{cluster.url(1, NAME)}/info/refs?service=git-upload-pack"
+            assert "refs/heads/main" in ask(refs, token)[1]
+            log = cluster.node_path(1) / "node.log"
+            wait_until(lambda: "password is refused" in log.read_text(), what="the node says why")
+            doctor = cluster.meshnode("doctor", check=False)
+            assert (doctor.returncode != 0, "password is refused" in " ".join(doctor.stdout.split())) == (True, True)
+
+            password.write_text("sesame\n")
+            wait_until(
+                lambda: ask(refs, token) and AT_POSITION.search(ask(f"{cluster.http(1)}/metrics")[1]),
+                what="reads are answered at ann's position",
+            )
+            assert log.read_text().count("password is refused") == 1
+            assert "barley" not in log.read_text() + doctor.stdout
+    finally:
+        redis.kill()
