@@ -5,7 +5,7 @@ r"""Previews merges through `git merge-tree --stdin` processes that stay a momen
 Previews come in bursts, as when a push has every open merge request of its branch looked at again. A process belongs to one
 replica, which it only reads: what it writes goes to a directory that ends with it.
 
-Git before 2.49 keeps its answers until its input ends, so it is started unbuffered. Where that is not possible or has no effect,
+Older gits keep their answers until their input ends, so git is started unbuffered. Where that is not possible or has no effect,
 and where a merge is heavy, the input is ended: the answer comes with the end of the process.
 
 Source: git-merge-tree(1) "INPUT FORMAT", "OUTPUT".
