@@ -44,6 +44,9 @@ class GitClient:
     async def prepare(self) -> None:
         """Make the client's repository."""
         await self._git("init", "--quiet", "--bare", str(self._directory))
+        # After half an hour git would pack the reference that `forward` reads as a file.
+        await self._git("config", "maintenance.auto", "false")
+        await self._git("config", "gc.auto", "0")
         for one in (EMPTY_TREE, ROOT):
             one.write_loose(self._directory)
 
