@@ -88,6 +88,10 @@ class MergeProcesses:
         if self._endings:
             await asyncio.wait(set(self._endings))
 
+    def is_waiting(self, key: ReplicaKey) -> bool:
+        """Whether a process waits for this replica's next merge."""
+        return any(merger.key == key for merger in self._idle)
+
     async def merge(self, key: ReplicaKey, object_format: str, ours: ObjectId, theirs: ObjectId) -> MergedTree:
         """Merge two commits, related or not. The objects of the answer are nowhere to be read.
 

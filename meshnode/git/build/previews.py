@@ -1,6 +1,7 @@
 """Says what a merge would find: by a worker where it can (`git/worker/`), else by git.
 
-What a worker tells of the relation is not asked again; where it tells nothing, two processes answer side by side.
+What a worker tells of the relation is not asked again; where it tells nothing, two processes answer side by side. So they do where
+a git waits for the next merge anyway: that is as quick as a worker, and never in vain.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from meshnode.base.ids import ObjectId
 from meshnode.core.round import ReplicaKey
 from meshnode.git.build.merge_processes import MergeProcesses
 from meshnode.git.build.merges import GitMerges
-from meshnode.git.build.worker_merges import merge_commits
+from meshnode.git.build.worker_merges import KnownMerge, merge_commits
 from meshnode.git.build.workshop import GitWorkshops
 from meshnode.git.disk.layout import GitDirectories
 from meshnode.git.read.ancestry import GitAncestry
@@ -50,7 +51,9 @@ class GitMergePreviews:
         Raises:
             Overloaded, DeadlineExceeded, Corrupt: as the methods of a workshop.
         """
-        known = await merge_commits(self._workers, self._layout.repository(key), ours, theirs, is_kept=False)
+        known = KnownMerge()
+        if favour is not Favour.NONE or not self._processes.is_waiting(key):
+            known = await merge_commits(self._workers, self._layout.repository(key), ours, theirs, is_kept=False)
         if known.relation is None:
             relation, merged = await both(
                 self._relation(key, ours, theirs), self._merge_by_git(key, object_format, ours, theirs, favour)
