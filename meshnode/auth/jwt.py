@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import binascii
 import json
-from base64 import b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 from collections.abc import Mapping
 from hashlib import sha256
 from typing import Any, Final, NoReturn
@@ -30,6 +30,8 @@ ALGORITHM: Final = "RS256"
 
 TOKEN_BYTES_MAX: Final = 8_192
 """Ours are about 700 bytes; gRPC's own limit for all metadata is 8 KiB by default."""
+
+_TO_BASE64: Final = bytes.maketrans(b"-_", b"+/")
 
 Claims = Mapping[str, Any]
 
@@ -189,13 +191,12 @@ def encode_part(raw: bytes) -> bytes:
 
 def decode_part(part: str) -> bytes:
     """The bytes of a part; each has one text only. Raises Unauthenticated."""
-    if not part or "=" in part or "+" in part or "/" in part:
-        raise Unauthenticated("token is malformed")
     try:
-        raw = b64decode(part + "=" * (-len(part) % 4), altchars=b"-_", validate=True)
-    except (binascii.Error, ValueError) as error:
+        text = part.encode("ascii")
+        raw = binascii.a2b_base64(text.translate(_TO_BASE64) + b"==")  # passes over what is no letter of it
+    except ValueError as error:
         raise Unauthenticated("token is malformed") from error
-    if encode_part(raw) != part.encode("ascii"):  # unused bits of the last letter: several texts for one token
+    if not raw or encode_part(raw) != text:  # such letters, padding, unused bits of the last letter
         raise Unauthenticated("token is malformed")
     return raw
 
