@@ -185,11 +185,9 @@ class _Asked:
 
     async def known(self) -> bytes | None:
         """The answer, where it was given for this commit or for one that has the same file."""
-        answer = self._read.known(self.question(self._commit))
+        answer = self._known_at(self._commit)
         if answer is None and self._read.known(self.question(None)) is not None:
             answer = await self._look_back()
-            if answer is not None:
-                self._read.keep(self.question(self._commit), answer)
         return answer
 
     async def find_since(self) -> None:
@@ -210,12 +208,25 @@ class _Asked:
         before = unchanged_before(
             self._objects, self._read.key, self._commit, self._path, is_first_parent=self._options.first_parent
         )
+        answer, passed = None, [self._commit]
         async with aclosing(before):
             async for self._since in before:
-                answer = self._read.known(self.question(self._since))
-                if answer is not None:
-                    return answer
-        return None
+                passed.append(self._since)
+                if (answer := self._known_at(self._since)) is not None:
+                    break
+        for commit in passed:
+            if commit != self._since:
+                self._read.keep(("same as", self.question(commit)), self._since.encode())
+        return answer
+
+    def _known_at(self, commit: ObjectId) -> bytes | None:
+        """The answer that is kept for a commit, or for the one to which a look back from there has led; that is `_since` then."""
+        answer = self._read.known(self.question(commit))
+        if answer is None and (same := self._read.known(("same as", self.question(commit)))) is not None:
+            since = ObjectId(same.decode())
+            if (answer := self._read.known(self.question(since))) is not None:
+                self._since = since
+        return answer
 
 
 def _ranges_of(messages: Sequence[commit_pb2.LineRange]) -> tuple[tuple[int, int], ...]:

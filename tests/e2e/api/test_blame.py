@@ -133,9 +133,10 @@ def test_commits_that_left_a_file_alone_share_its_lines(api: Api, history: Path,
     options = ["--first-parent"] * len(fields)
     path = output(history, "ls-tree", "-r", "-z", "--name-only", "main").split(b"\0")[0]
     answers = {
-        str(check(api, HISTORY, history, f"main~{back}", path, *options, **fields)) for back in (5, 9, 0, 3, 40, 7)
+        str(check(api, HISTORY, history, f"main~{back}", path, *options, **fields))
+        for back in (5, 9, 0, 3, 40, 7, 1, 6, 41)
     }
-    assert len(answers) < 6
+    assert len(answers) < 9
 
 
 def test_a_sha256_repository_is_blamed(api: Api, oddities_sha256: Path) -> None:
