@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from functools import cache, lru_cache
+from functools import lru_cache
 from typing import Final
 
 from google.protobuf.message import Message
@@ -37,7 +37,7 @@ BYTES_MAX: Final = 256 << 20
 
 HEADS_CACHED: Final = 4_096
 MODES_CACHED: Final = 256
-"""Pairs of modes; nearly all files have one of ten."""
+"""Kinds of changes with their modes; nearly all files have one of ten."""
 
 
 def _tag(message: type[Message], field: str) -> bytes:
@@ -55,7 +55,6 @@ _OLD_PATH: Final = _tag(diff_pb2.ChangedFile, "old_path")
 _NEW_PATH: Final = _tag(diff_pb2.ChangedFile, "new_path")
 _OLD_OID: Final = _tag(diff_pb2.ChangedFile, "old_oid")
 _NEW_OID: Final = _tag(diff_pb2.ChangedFile, "new_oid")
-_SIMILARITY: Final = _tag(diff_pb2.ChangedFile, "similarity")
 
 _KINDS: Final = {
     ChangeKind.ADDED: diff_pb2.CHANGE_KIND_ADDED,
@@ -147,8 +146,15 @@ def number_of(number: int, name: str, *, default: int, largest: int) -> int:
 
 def change_bytes(index: int, parent: int, files: Iterable[ChangedFile]) -> bytes:
     """The paths of one comparison as they stand in a serialised answer."""
-    change = diff_pb2.ChangedPaths(index=index, parent=parent).SerializeToString()
-    return _field(_CHANGE, change + b"".join([_field(_CHANGED_FILE, _file_bytes(file)) for file in files]))
+    pieces = [_change_head(index, parent)]
+    for data in map(_file_bytes, files):
+        pieces += _CHANGED_FILE, varint(len(data)), data
+    return _field(_CHANGE, b"".join(pieces))
+
+
+@lru_cache(HEADS_CACHED)
+def _change_head(index: int, parent: int) -> bytes:
+    return diff_pb2.ChangedPaths(index=index, parent=parent).SerializeToString()
 
 
 def parts_bytes(parts: Iterable[DiffPart]) -> bytes:
@@ -196,27 +202,23 @@ def _content_message(part: DiffPart) -> diff_pb2.FilePart:
 def _file_bytes(file: ChangedFile) -> bytes:
     """What changed, serialised: a message would take five times as long."""
     kind, old_path, new_path, old_mode, new_mode, old_oid, new_oid, similarity = file
-    return b"".join(
-        (
-            _kind_bytes(kind),
-            _OLD_PATH + varint(len(old_path)) + old_path if old_path else b"",
-            _NEW_PATH + varint(len(new_path)) + new_path if new_path else b"",
-            _modes_bytes(old_mode, new_mode),
-            _OLD_OID + varint(len(old_oid)) + old_oid.encode() if old_oid else b"",
-            _NEW_OID + varint(len(new_oid)) + new_oid.encode() if new_oid else b"",
-            _SIMILARITY + varint(similarity) if similarity else b"",
-        )
-    )
-
-
-@cache
-def _kind_bytes(kind: ChangeKind) -> bytes:
-    return diff_pb2.ChangedFile(kind=_KINDS[kind]).SerializeToString()
+    found = _facts_bytes(_KINDS[kind], old_mode, new_mode, similarity)
+    if old_path:
+        found += _OLD_PATH + varint(len(old_path)) + old_path
+    if new_path:
+        found += _NEW_PATH + varint(len(new_path)) + new_path
+    if old_oid:  # the length of an id is one byte
+        found += b"%b%c%b" % (_OLD_OID, len(old_oid), old_oid.encode())
+    if new_oid:
+        found += b"%b%c%b" % (_NEW_OID, len(new_oid), new_oid.encode())
+    return found
 
 
 @lru_cache(MODES_CACHED)
-def _modes_bytes(old: int, new: int) -> bytes:
-    return diff_pb2.ChangedFile(old_mode=old, new_mode=new).SerializeToString()
+def _facts_bytes(kind: diff_pb2.ChangeKind, old_mode: int, new_mode: int, similarity: int) -> bytes:
+    return diff_pb2.ChangedFile(
+        kind=kind, old_mode=old_mode, new_mode=new_mode, similarity=similarity
+    ).SerializeToString()
 
 
 def _field(tag: bytes, content: bytes) -> bytes:
