@@ -177,6 +177,13 @@ async def test_preview_finds_the_tree_that_git_makes(
     assert found.merged.tree == site.told(ours, theirs)
 
 
+async def test_previews_after_one_that_needed_git_say_the_same(site: Site) -> None:
+    pairs = [("new", "newer"), ("top", "end"), ("base", "new"), ("new", "base"), ("new", "new"), ("new", "unrelated")]
+    first = [await site.preview(*pair) for pair in pairs]
+    await site.preview("edited", "moved")
+    assert [await site.preview(*pair) for pair in pairs] == first
+
+
 async def test_preview_tells_which_texts_were_merged_as_git_does(full_site: Site) -> None:
     found = await full_site.preview("top", "end")
     assert found.merged is not None
