@@ -25,6 +25,8 @@ from meshnode.git.process.running import GitProcess
 HEAVY_MS: Final = 15
 """Processor time of one answer after which it is heavy. The diff of a usual commit takes a small part of it, that of a
 long branch half: if it were heavy, it would wait for everybody on a busy machine, and the next one for a new process."""
+CROWDED_MS: Final = 3
+"""The same while others are heavy: each that joins them would else delay all short work for as long as it takes to tell."""
 LONG_MS: Final = 100
 """Time after which a process of one question is heavy whatever it used: those that it started may be at work."""
 
@@ -61,14 +63,14 @@ class Watch:
         self._process = process
         self._niceness = niceness
         self._time_max_ms = time_max_ms
-        self._begun_ms = self._started_at = 0.0
+        self._heavy_at_ms = self._started_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
-    def begin(self) -> None:
-        """A piece of work begins."""
-        self._begun_ms = _used_ms(self._process)
+    def begin(self, heavy_ms: float = HEAVY_MS) -> None:
+        """A piece of work begins, which is heavy after so much processor time."""
+        self._heavy_at_ms = _used_ms(self._process) + heavy_ms
         self._started_at = asyncio.get_running_loop().time()
-        self._wait(HEAVY_MS)
+        self._wait(heavy_ms)
 
     def end(self) -> None:
         """Note that the piece of work is over. Idempotent."""
@@ -82,7 +84,7 @@ class Watch:
     def _look(self) -> None:
         if self._process.returncode is not None:
             return
-        left_ms = self._begun_ms + HEAVY_MS - _used_ms(self._process)
+        left_ms = self._heavy_at_ms - _used_ms(self._process)
         left_ms = min(left_ms, self._time_max_ms - (asyncio.get_running_loop().time() - self._started_at) * 1_000)
         if left_ms > 0:
             self._wait(max(left_ms, 1))

@@ -2,6 +2,7 @@ r"""Compares trees through `git diff-tree --stdin` processes that stay: most of 
 
     "<old> <new>\n"    ->  "<old> <new>\n", raw records, patch
     "<commit>\n"       ->  raw records, patch          against its first parent
+    "<new> <old>\n"    ->  the same                    against another commit, which is its parent in that process from then on
     "end <nonce>\n"    ->  "end <nonce>\n", and what was written is flushed: the answer is complete
 
 diff-tree echoes a line that is no object id; nobody who makes content can know the nonce of the answer it will be in. A
@@ -30,7 +31,7 @@ from meshnode.git.disk.layout import GitDirectories
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import failure_of
 from meshnode.git.process.object_cache import Birth, birth_of
-from meshnode.git.process.priority import Watch
+from meshnode.git.process.priority import CROWDED_MS, HEAVY_MS, Watch
 from meshnode.git.process.queries import CHUNK_BYTES, PLAIN
 from meshnode.git.process.running import GitProcess
 
@@ -42,11 +43,15 @@ QUESTIONS_MAX: Final = 200
 PAIRS_MAX: Final = 400
 """Most pairs in one question: less than the 64 KiB a pipe holds, so they are out of our hands before git, whose output
 pipe may be full, has read the first of them."""
-PIECE_BYTES: Final = 32 << 10
-"""How much of an answer is handed on at once while more is to come."""
+PATCH_PIECE_BYTES: Final = 32 << 10
+RECORDS_PIECE_BYTES: Final = 4 << 10
+"""How much of an answer is handed on at once, to be read while git makes the rest: about a millisecond's work of either kind."""
 REUSE_BYTES_MAX: Final = 4 << 20
 """Longest answer after which a process is used again: git keeps the memory that it took for it."""
 WHAT: Final = "compare trees"
+
+_ENVIRONMENT: Final = {**PLAIN, "GIT_SHALLOW_FILE": "", "GIT_FLUSH": "0"}
+"""A commit's parents are those it names; output is flushed at the end of an answer, not after each commit."""
 
 Kind: TypeAlias = tuple[ReplicaKey, tuple[str, ...]]
 
@@ -70,6 +75,12 @@ class DiffProcesses:
         self._niceness = niceness
         self._idle_max = idle_max
         self._idle: OrderedDict[_Differ, Kind] = OrderedDict()
+        self._working: set[_Differ] = set()
+
+    @property
+    def heavy_ms(self) -> int:
+        """Processor time after which an answer that begins now is heavy."""
+        return CROWDED_MS if any(differ.watch.is_heavy for differ in self._working) else HEAVY_MS
 
     async def close(self) -> None:
         """End the idle processes. Idempotent."""
@@ -91,8 +102,8 @@ class DiffProcesses:
         lines = [f"{old} {new}\n".encode() for old, new in pairs]
         return self._answer((key, arguments), None, _Question(lines, lines[0], is_header_kept=len(lines) > 1))
 
-    def begin(self, key: ReplicaKey, arguments: tuple[str, ...], commits: Sequence[ObjectId]) -> BegunDiff:
-        """Ask about 1 to `PAIRS_MAX` commits, at once where a process waits for a question, else when the answer is wanted.
+    def begin(self, key: ReplicaKey, arguments: tuple[str, ...], commits: Sequence[str]) -> BegunDiff:
+        """Ask about 1 to `PAIRS_MAX` commits, a line each, at once where a process waits for a question, else when the answer is wanted.
 
         Nothing is said of one that is not there, as of one that changed nothing: git says so elsewhere.
         """
@@ -102,18 +113,20 @@ class DiffProcesses:
         differ = next((one for one, of in reversed(self._idle.items()) if of == kind and one.is_usable(birth)), None)
         if differ is not None:
             del self._idle[differ]
-            differ.ask(question, self._deadline_ms)
+            differ.ask(question, self._deadline_ms, self.heavy_ms)
         return BegunDiff(differ, partial(self._answer, kind, differ, question))
 
     async def _answer(self, kind: Kind, differ: _Differ | None, question: _Question) -> AsyncGenerator[bytes, None]:
         if differ is None:
             differ = await self._take(kind) or await self._start(kind)
-            differ.ask(question, self._deadline_ms)
+            differ.ask(question, self._deadline_ms, self.heavy_ms)
+        self._working.add(differ)
         try:
             while not differ.is_over:
                 if chunk := await differ.more():
                     yield chunk
         finally:
+            self._working.remove(differ)
             differ.rest()
             if differ.may_stay:
                 self._idle[differ] = kind
@@ -136,14 +149,15 @@ class DiffProcesses:
     async def _start(self, kind: Kind) -> _Differ:
         key, arguments = kind
         path = self._layout.repository(key)
+        piece_bytes = PATCH_PIECE_BYTES if "-p" in arguments else RECORDS_PIECE_BYTES
         process = await self._commands.open(
             [*arguments, "--stdin", "--"],
             git_dir=path,
-            environment={**PLAIN, "GIT_SHALLOW_FILE": ""},  # a commit's parents are those it names
+            environment=_ENVIRONMENT,
             deadline_ms=LIFETIME_MS,
-            buffer_bytes=PIECE_BYTES,
+            buffer_bytes=piece_bytes,
         )
-        return _Differ(process, path, birth_of(path), Watch(process, self._niceness))
+        return _Differ(process, path, birth_of(path), Watch(process, self._niceness), piece_bytes)
 
 
 class BegunDiff:
@@ -180,11 +194,12 @@ class _Question:
 class _Differ:
     """One process, and the question it is at."""
 
-    def __init__(self, process: GitProcess, path: Path, birth: Birth | None, watch: Watch) -> None:
+    def __init__(self, process: GitProcess, path: Path, birth: Birth | None, watch: Watch, piece_bytes: int) -> None:
         self.process = process
         self.is_over = True
         """The answer is complete: the process waits for the next question."""
-        self._watch = watch
+        self.watch = watch
+        self._piece_bytes = piece_bytes
         self._path = path
         self._birth = birth
         self._loop = asyncio.get_running_loop()
@@ -204,7 +219,7 @@ class _Differ:
             self.is_over
             and self._questions < QUESTIONS_MAX
             and self._bytes <= REUSE_BYTES_MAX
-            and not self._watch.is_heavy
+            and not self.watch.is_heavy
         )
 
     def is_usable(self, birth: Birth | None) -> bool:
@@ -212,7 +227,7 @@ class _Differ:
         age_ms = (self._loop.time() - self._started_at) * 1000
         return self.process.returncode is None and age_ms < FRESH_MS and birth is not None and birth == self._birth
 
-    def ask(self, question: _Question, deadline_ms: int) -> None:
+    def ask(self, question: _Question, deadline_ms: int, heavy_ms: int) -> None:
         """Put a question. Call `rest` when its answer was read, or is not wanted any more."""
         self._header, self._is_header_kept = question.header, question.is_header_kept
         self._end = f"end {os.urandom(16).hex()}\n".encode()
@@ -221,19 +236,16 @@ class _Differ:
         self._questions += 1
         self._deadline_ms = deadline_ms
         self._timer = self._loop.call_later(deadline_ms / 1000, self._expire)
-        self._watch.begin()
+        self.watch.begin(heavy_ms)
         try:
             self.process.write_at_once(b"".join([*question.lines, self._end]))
         except BrokenPipeError:  # it has ended, or is not what it should be: its output says so
             self.process.terminate()
 
     async def more(self) -> bytes:
-        """What came of the answer meanwhile, about `PIECE_BYTES` or more unless it ends; sets `is_over` with the last of it.
-
-        Left to itself git writes 4 KiB at a time, each of which would cost as much to hand on as to read.
-        """
+        """What came of the answer meanwhile, a piece or more unless it ends; sets `is_over` with the last of it."""
         held = self._held
-        while not self.is_over and len(held) < PIECE_BYTES - len(self._header):
+        while not self.is_over and len(held) < self._piece_bytes - len(self._header):
             chunk = await self.process.read(CHUNK_BYTES)
             if not chunk:
                 raise await self._failure()
@@ -259,7 +271,7 @@ class _Differ:
 
     def rest(self) -> None:
         """Watch it no more. Idempotent."""
-        self._watch.end()
+        self.watch.end()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -62,6 +62,8 @@ _HUNKS: Final = ("-z", "--raw", "-p")
 _COUNTS: Final = ("-z", "--raw", "--numstat")
 _COMMIT: Final = ("--root", "--no-commit-id", "--diff-merges=first-parent")
 """What a commit changed in its first parent; nothing but that is written."""
+_GRAFTED: Final = ("--no-commit-id",)
+"""What a commit changed in another one. Git takes that for its parent for good, so these processes are asked nothing else."""
 _COMMITS: Final = ("--root", "--diff-merges=first-parent", "--always", "--parents")
 """The same of each, behind a line that names the commit and its parents."""
 KINDS_CACHED: Final = 256
@@ -92,15 +94,18 @@ class GitDiffs:
         self._memory = PatchMemory()
         self._turns = asyncio.Lock()
 
-    def begin(self, key: ReplicaKey, commit: ObjectId, options: DiffOptions, *, is_counted: bool) -> BegunDiff | None:
+    def begin(
+        self, key: ReplicaKey, commit: ObjectId, options: DiffOptions, *, is_counted: bool, old: str = ""
+    ) -> BegunDiff | None:
         """Ask for what a commit changed in its first parent, or in the empty tree where it has none, without waiting.
 
         `compare`, or `count` where `is_counted`, takes it with the trees that this commit turned out to mean. None where
-        that is not faster.
+        that is not faster. `old` is compared with in place of the parent; unless both turn out to be commits, drop it.
         """
         if options.paths:
             return None
-        return self._processes.begin(key, _kind(_COUNTS if is_counted else _HUNKS, options, _COMMIT), [commit])
+        kind = _kind(_COUNTS if is_counted else _HUNKS, options, _GRAFTED if old else _COMMIT)
+        return self._processes.begin(key, kind, [f"{commit} {old}" if old else commit])
 
     async def compare(
         self,

@@ -17,7 +17,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.read.diff_processes import BegunDiff
 from meshnode.git.read.diffs import GitDiffs
 from meshnode.ports import BegunLookUp, ChangedFile, Detection, DiffOptions, DiffPart, DiffSummary, ObjectKind
-from meshnode.rpc.content.diff_sides import IS_ID, SideFinder, Sides
+from meshnode.rpc.content.diff_sides import IS_ID, SideFinder, Sides, is_pair_of_ids
 from meshnode.rpc.content.object_reads import First, ObjectRead, ObjectReads
 from meshnode.rpc.pipeline.call import Answer, Call, first_message
 from meshnode.rpc.pipeline.forward import Forwarder, Route
@@ -95,7 +95,8 @@ class DiffServicer:
         options, limits = options_of(request.options), limits_of(request.limits)
         key, begun, looked_up = self._begin(request, options)
         pair = request.comparison.pair
-        first = First(pair.new, ObjectKind.COMMIT if pair.from_merge_base else ObjectKind.TREE) if pair.new else None
+        kind = ObjectKind.COMMIT if pair.from_merge_base else ObjectKind.TREE
+        first = First(pair.new, kind) if pair.new and not is_pair_of_ids(pair) else None
         try:
             async with self._object_reads.open(request.repository, request.consistency, first=first) as read:
                 if looked_up is not None:
@@ -108,7 +109,8 @@ class DiffServicer:
                 if known is not None:
                     yield head + known  # serialised messages one behind the other are one message
                     return
-                is_same = read.key == key and len(request.comparison.commit.revision) == len(sides.new)
+                is_commit = len(request.comparison.commit.revision) == len(sides.new)
+                is_same = read.key == key and (is_commit or sides.is_of_commits)
                 make = self._diffs.count if request.stats_only else self._diffs.compare
                 parts = make(read.key, sides.old, sides.new, options, limits, begun=begun if is_same else None)
                 async with closing(read.keeping(question, head, _messages(parts))) as messages:
@@ -122,12 +124,18 @@ class DiffServicer:
     def _begin(
         self, request: diff_pb2.DiffRequest, options: DiffOptions
     ) -> tuple[ReplicaKey | None, BegunDiff | None, BegunLookUp | None]:
-        """Have git begin with a commit that is named by its id, while it is found out what may be told: its diff, its trees.
+        """Have git begin with commits that are named by their ids, while it is found out what may be told: diff and trees.
 
         Git's work and all that is asked before its answer is wanted take about the same time.
         """
         key = self._object_reads.likely_key(request.repository)
-        change = request.comparison.commit
+        change, pair = request.comparison.commit, request.comparison.pair
+        if key is not None and is_pair_of_ids(pair):
+            sides = self._sides.recall_pair(key.repository, pair)
+            if sides is not None and self._object_reads.known(key.repository, _question(sides, request)) is not None:
+                return key, None, None
+            begun = self._diffs.begin(key, ObjectId(pair.new), options, is_counted=request.stats_only, old=pair.old)
+            return key, begun, self._sides.begin_pair(self._object_reads.objects, key, pair)
         if key is None or change.parent > 1 or change.against_empty_tree or not IS_ID.match(change.revision):
             return key, None, None
         sides = self._sides.recall(key.repository, change)
@@ -277,11 +285,15 @@ def _plain_commits(comparisons: Sequence[diff_pb2.Comparison]) -> list[ObjectId]
     commits: list[ObjectId] = []
     for comparison in comparisons:
         change = comparison.commit
-        if not IS_ID.match(change.revision) or change.parent or change.against_empty_tree:
+        oid = ObjectId(change.revision)
+        if (
+            not IS_ID.match(oid)
+            or change.parent
+            or change.against_empty_tree
+            or (commits and len(oid) != len(commits[0]))
+        ):
             break
-        if commits and len(change.revision) != len(commits[0]):
-            break
-        commits.append(ObjectId(change.revision))
+        commits.append(oid)
     return commits
 
 

@@ -39,6 +39,8 @@ class Sides:
     merge_base: str = ""
     parent: int = 0
     """The number of the parent compared with; 0 for none."""
+    is_of_commits: bool = False
+    """Whether they are the trees of a pair of commits that was named by their very ids."""
 
     def message(self) -> diff_pb2.DiffSides:
         """As clients see them."""
@@ -71,6 +73,16 @@ class SideFinder:
         if not commit.parents or self._links.peek((key.repository, commit.parents[0])) is not None:
             return None
         return objects.begin(key, commit.parents[:1], ahead=Ahead((), commit.parents[:1]))
+
+    def begin_pair(self, objects: Objects, key: ReplicaKey, pair: diff_pb2.Pair) -> BegunLookUp | None:
+        """Ask for the two that a pair names by their ids, without waiting."""
+        unknown = [oid for oid in (pair.old, pair.new) if self._links.get((key.repository, oid)) is None]
+        return objects.begin(key, unknown, ahead=Ahead((), unknown)) if unknown else None
+
+    def recall_pair(self, repository: RepositoryId, pair: diff_pb2.Pair) -> Sides | None:
+        """The sides of two commits that are named by their ids, where both were met lately."""
+        old, new = (self._links.get((repository, oid)) for oid in (pair.old, pair.new))
+        return None if old is None or new is None else Sides(old.tree, new.tree, is_of_commits=True)
 
     async def read_ahead(self, read: ObjectRead, comparisons: Sequence[diff_pb2.Comparison]) -> None:
         """Have the commits of many changes, and their first parents, in memory, where they are named by their ids.
@@ -135,6 +147,8 @@ class SideFinder:
         return await self._against(read, commit, range(1, len(commit.parents) + 1) or [0])
 
     async def _pair(self, read: ObjectRead, pair: diff_pb2.Pair) -> Sides:
+        if is_pair_of_ids(pair) and (one := self._known(read, pair.old)) and (other := self._known(read, pair.new)):
+            return Sides(one.tree, other.tree, is_of_commits=True)
         if not pair.from_merge_base:
             old = await read.resolve(pair.old, ObjectKind.TREE)
             new = await read.resolve(pair.new, ObjectKind.TREE)
@@ -192,6 +206,11 @@ class SideFinder:
 
     def _nothing(self, read: ObjectRead) -> ObjectId:
         return empty_tree(read.view.snapshot.object_format)
+
+
+def is_pair_of_ids(pair: diff_pb2.Pair) -> bool:
+    """Whether two objects are compared as they are, both named by their ids."""
+    return not pair.from_merge_base and bool(IS_ID.match(pair.old) and IS_ID.match(pair.new))
 
 
 def _links_of(raw: RawObject) -> Links | None:

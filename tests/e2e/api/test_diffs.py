@@ -151,6 +151,26 @@ def test_trees_tags_and_the_empty_tree_are_sides(api: Api, oddities: Path) -> No
     check(api, oddities, ODDITIES, against_nothing, (EMPTY, "main"))
 
 
+def test_pairs_of_ids_are_compared_as_their_trees_whatever_was_asked_before(api: Api, history: Path) -> None:
+    """Git is told to take one commit for the other's parent before anybody knows that they are commits."""
+
+    def told(old: str, new: str) -> list[bytes]:
+        return [line for hunk in hunks_of(raw_git(history, "diff-tree", "-r", "-p", "-M", old, new)) for line in hunk]
+
+    commits = git("rev-list", "--first-parent", "--max-count=40", "main", cwd=history).stdout.split()
+    for number, new in enumerate(commits[:24]):
+        old = commits[(7 * number) % len(commits)]
+        trees = git("rev-parse", f"{old}^{{tree}}", f"{new}^{{tree}}", cwd=history).stdout.split()
+        named = [(old, new), (old, new), (trees[0], new), (old, new), (old, trees[1])][number % 5]
+        answer = diff(api, pair(*named), HISTORY)
+        assert [answer.sides.old_tree_oid, answer.sides.new_tree_oid] == trees
+        assert hunks(answer) == told(old, new)
+        assert hunks(diff(api, of(new), HISTORY)) == told(f"{new}^", new)
+    for named in (("1" * 40, commits[0]), (commits[0], "1" * 40)) * NODES:
+        with pytest.raises(NotFound):
+            diff(api, pair(*named), HISTORY)
+
+
 def test_three_dots_begin_at_the_merge_base(api: Api, oddities: Path) -> None:
     for old, new in (
         ("conflict-a", "conflict-b"),

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from meshnode.git.process.command import GitCommands
-from meshnode.git.process.priority import stand_back
+from meshnode.git.process.priority import CROWDED_MS, HEAVY_MS, stand_back
 from meshnode.git.read.range_diff import NICENESS
 from meshnode.ports import DiffOptions
 from tests.adapters.git.process.test_command import shell
@@ -62,6 +62,17 @@ async def test_heavy_diff_stands_back_and_its_process_does_not_stay(tmp_path: Pa
         await heavy
         assert max(priorities) == NICENESS
         assert children() == []
+
+
+async def test_diff_beside_a_heavy_one_is_called_heavy_sooner(tmp_path: Path) -> None:
+    async with opened(tmp_path) as disk:
+        heavy = asyncio.create_task(counted(disk, heavy_content(1), heavy_content(2)))
+        while NICENESS not in {os.getpriority(os.PRIO_PROCESS, pid) for pid in children()}:
+            assert not heavy.done()
+            await asyncio.sleep(0)
+        assert disk.processes.heavy_ms == CROWDED_MS
+        await heavy
+        assert disk.processes.heavy_ms == HEAVY_MS
 
 
 async def test_short_diff_is_as_important_as_the_node_and_its_process_stays(tmp_path: Path) -> None:
