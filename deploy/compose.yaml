@@ -19,7 +19,7 @@ x-node: &node
   stop_grace_period: 45s
   environment:
     MESHNODE_PUSH__IS_CREATE_ON_PUSH: "true"
-    # MESHNODE_POSITIONS__URL: redis://redis:6379
+    MESHNODE_POSITIONS__URL:  # only where the shell or .env has it: redis://redis:6379
   depends_on:
     init:
       condition: service_completed_successfully
@@ -92,7 +92,7 @@ services:
     image: ${REDIS_IMAGE:-docker.io/library/redis:7}
     profiles: [positions]
     restart: unless-stopped
-    command: redis-server --save "" --maxmemory 256mb --maxmemory-policy allkeys-lru
+    command: redis-server --protected-mode no --save "" --maxmemory 256mb --maxmemory-policy allkeys-lru
 
   # Not started by `up`: one node more, once it has joined (deploy/README.md).
   node4:

@@ -1,7 +1,7 @@
 """Runs `deploy/compose.yaml` for real: images built here, without a registry, and compose over podman's socket.
 
-    debootstrap base (cached) --build--> meshnode image --compose--> 3 etcd, init, 3 nodes
-    this machine's etcd and its libraries --import--> etcd image
+    debootstrap base (cached) --build--> meshnode image --compose--> 3 etcd, Redis, init, 3 nodes
+    this machine's etcd and Redis, with their libraries --import--> an image for both
 
 Storage, network state and socket are the test's own, below one directory. `runc`, `cgroupfs` and lowered limits are
 what works inside a machine that has hybrid cgroups and no CAP_SYS_RESOURCE; elsewhere they do no harm.
@@ -27,7 +27,7 @@ from tests.e2e.waiting import wait_until
 _ROOT = Path(__file__).resolve().parents[2]
 _BASE = "localhost/meshnode-base:bookworm"
 _NODE = "localhost/meshnode:test"
-_ETCD = "localhost/meshnode-etcd:test"
+_SERVERS = "localhost/meshnode-servers:test"
 _PROJECT = "meshnodetest"
 
 COMMIT = "0123456789ab"
@@ -67,7 +67,9 @@ class Compose:
             "CONTAINERS_STORAGE_CONF": str(self.directory / "storage.conf"),
             "DOCKER_HOST": f"unix://{self.directory}/podman.sock",
             "MESHNODE_IMAGE": _NODE,
-            "ETCD_IMAGE": _ETCD,
+            "ETCD_IMAGE": _SERVERS,
+            "REDIS_IMAGE": _SERVERS,
+            "MESHNODE_POSITIONS__URL": "redis://redis:6379",
         }
 
     def podman(self, *arguments: str, timeout_s: float = 1_500, check: bool = True) -> str:
@@ -153,7 +155,7 @@ def running_compose(directory: Path) -> Iterator[Compose]:
         _build(project)
         with _running_service(project):
             try:
-                project.compose("up", "--detach", "node1", "node2", "node3")
+                project.compose("up", "--detach", "redis", "node1", "node2", "node3")
                 yield project
             except AssertionError as error:
                 raise AssertionError(f"{error}\n{project.logs()}") from error
@@ -209,17 +211,19 @@ def _build(project: Compose) -> None:
     # Built once, so no step is worth keeping as a layer: packing and unpacking each takes longer than the step.
     build = ("build", "--quiet", "--layers=false", "--isolation", "chroot", "--format", "docker")
     project.podman(*build, "--build-arg", f"BASE={_BASE}", "--tag", _NODE, str(source), timeout_s=3_000)
-    project.podman("import", "--quiet", str(_pack_etcd(project.directory / "etcd.tar")), _ETCD)
+    project.podman("import", "--quiet", str(_pack_servers(project.directory / "servers.tar")), _SERVERS)
 
 
-def _pack_etcd(target: Path) -> Path:
-    """A file system with etcd and the libraries that it is linked to, where there are any; returns `target`."""
-    program = Path(find_program("etcd", package="etcd-server")).resolve()
-    linked = subprocess.run(["ldd", str(program)], capture_output=True, text=True, check=False).stdout
+def _pack_servers(target: Path) -> Path:
+    """A file system with etcd, Redis and the libraries that they are linked to; returns `target`."""
+    files = {}
+    for name, package in (("etcd", "etcd-server"), ("redis-server", "redis-server")):
+        program = files[f"usr/bin/{name}"] = find_program(name, package=package)
+        linked = subprocess.run(["ldd", program], capture_output=True, text=True, check=False).stdout
+        files |= {library.lstrip("/"): library for library in re.findall(r"(/\S+) \(0x", linked)}
     with tarfile.open(target, "w", dereference=True) as packed:
-        packed.add(program, "usr/bin/etcd")
-        for library in re.findall(r"(/\S+) \(0x", linked):
-            packed.add(library, library.lstrip("/"))
+        for name, file in files.items():
+            packed.add(file, name)
     return target
 
 

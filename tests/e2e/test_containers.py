@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -57,6 +58,19 @@ def test_three_nodes_in_containers_take_pushes_while_one_is_dead(project: Compos
     )
     shown = project.operator("repo", "verify", "team/app", "--json")
     assert '"ok": true' in shown
+
+
+def test_reads_follow_positions_in_the_redis_that_comes_along(project: Compose) -> None:
+    project.operator("cluster", "settings", "set", "reads.by=position")
+    token = project.operator("token", "create-user", "--user", "ann", "--scope", "read", "--ttl", "1h").split()[-1]
+    project.operator("repo", "create", "team/followed")
+
+    def is_read_at_a_position() -> bool:
+        list_refs(project.url(1, "team/followed"), config=(f"http.extraHeader=Authorization: Bearer {token}",))
+        return bool(re.search(r'"way": ?"position"', project.podman("logs", project.container("node1"), check=False)))
+
+    wait_until(is_read_at_a_position, what="a read is answered at ann's position")
+    project.operator("cluster", "settings", "set", "reads.by=verified")
 
 
 def test_operators_see_which_program_each_container_runs(project: Compose) -> None:
