@@ -17,9 +17,11 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from tests.bench.measure import Row, interleave
+from tests.bench.clients import seconds_of_git
+from tests.bench.measure import Row, Series, interleave
 from tests.bench.run import Bench
 from tests.chaos.packs import GitObject, make_commit, make_file, make_pack, make_tree
+from tests.e2e.cluster import git
 from tests.e2e.raw import ZERO, pkt
 
 FILE_BYTES: Final = 2_000
@@ -31,11 +33,47 @@ _TICKS: Final = os.sysconf("SC_CLK_TCK")
 
 
 def measure(bench: Bench) -> None:
-    """One writer, many to one repository, many to one each."""
+    """One writer, many to one repository, many to one each; and what very many pushes leave behind."""
     _compare(bench, writers=1, pushes=40, aim="at most 1.0x, then 0.7x")
     _compare(bench, writers=32, pushes=12, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=6, has_own=True, aim="at most 0.5x, then 0.25x")
+    _wear(bench, writers=32, pushes=2 if bench.is_quick else 27, turns=bench.rounds(12))
+
+
+def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
+    """The last of ten thousand pushes against the first; then clones, against those of the same history freshly packed."""
+    slug, ports = "agents/worn", [bench.cluster.http_port(node) for node in bench.cluster.numbers]
+    load = _Load(bench, slug, writers, has_own=False)
+    load.create(False, ports)
+
+    def turn(count: int) -> float:
+        load.prepare(count)
+        return load.run(ports)
+
+    seconds = [turn(pushes) for _ in range(turns)]
+    part, total = max(1, turns // 4), f"{writers * pushes * turns:,} small pushes"
+    bench.table.add(
+        Row(f"the last of {total}", Series("last", seconds[-part:]), Series("first", seconds[:part]), "1.0x")
+    )
+
+    name = f"{slug}/0"
+    worn, fresh = bench.cluster.url(1, name), bench.baseline.path(name)
+    bench.baseline.create(name)
+    git("fetch", "--quiet", worn, "+refs/*:refs/*", cwd=fresh)
+    git("repack", "-adfq", cwd=fresh)
+
+    def clone(url: str, number: int) -> float:
+        if url == worn:
+            turn(1)  # else the answer to the clone before would be sent again
+        return seconds_of_git("clone", "--quiet", "--bare", url, str(bench.work / f"worn-{url == worn}-{number}"))
+
+    ways = {"three replicas": partial(clone, worn), "freshly packed": partial(clone, bench.baseline.url(name))}
+    ours, other = interleave(ways, rounds=bench.rounds(3))
+    places = (bench.cluster.replica_path(1, name), fresh)
+    sizes = [sum(file.stat().st_size for file in place.rglob("*.pack")) >> 20 for place in places]
+    note = f"{sizes[0]} MB of packs against {sizes[1]} MB"
+    bench.table.add(Row(f"a clone after {total}", ours, other, "at most 1.3x", note))
 
 
 def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool = False) -> None:
