@@ -176,8 +176,9 @@ class MergeProcesses:
             returncode = 0 if _is_complete(answer) else await process.wait()
             if returncode or not answer or has_unread(process.stderr_tail):
                 raise failure_in("merge", returncode, process.stderr_tail, self._replicas.layout.repository(merger.key))
+            merged = parse_merge(answer.partition(b"\0")[2].removesuffix(b"\0"))
             is_kept = not merger.is_ending and merger.merges < MERGES_MAX and process.returncode is None
-            return parse_merge(answer.partition(b"\0")[2].removesuffix(b"\0"))
+            return merged
         finally:
             timer.cancel()
             if is_kept:
