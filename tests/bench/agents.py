@@ -49,7 +49,9 @@ def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
 
     def turn(count: int) -> float:
         load.prepare(count)
-        return load.run(ports)
+        seconds = load.run(ports)
+        assert not load.failures, load.failures[0]
+        return seconds
 
     seconds = [turn(pushes) for _ in range(turns)]
     part, total = max(1, turns // 4), f"{writers * pushes * turns:,} small pushes"
@@ -94,6 +96,7 @@ def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool
         before = _processor_s(bench)
         seconds = load.run(ports[way])
         if way != "http-backend":
+            assert not load.failures, load.failures[0]
             spent.append((_processor_s(bench) - before) / load.sent)
         return seconds
 
@@ -143,6 +146,7 @@ class _Load:
         self._seconds: list[float] = []
         self._rates: list[float] = []
         self.sent = 0
+        self.failures: list[Exception] = []
 
     def create(self, is_baseline: bool, ports: Sequence[int]) -> None:
         """Make repositories with a first commit, and a branch for each writer."""
@@ -203,13 +207,16 @@ class _Load:
         """Pushes a second, and how long one takes its writer."""
         cuts = statistics.quantiles(self._seconds, n=100)
         rate = statistics.median(self._rates)
-        return f"{rate:.0f} a second, p50 {1000 * cuts[49]:.0f} ms, p99 {1000 * cuts[98]:.0f} ms"
+        return f"{rate:.0f} a second, p50 {1000 * cuts[49]:.0f} ms, p99 {1000 * cuts[98]:.0f} ms, {len(self.failures)} failed"
 
     def _write(self, writer: _Writer, port: int) -> None:
         connection = http.client.HTTPConnection("127.0.0.1", port, timeout=120)
         for request in writer.requests:
             began = time.perf_counter()
-            _send(connection, writer.path, request)
+            try:
+                _send(connection, writer.path, request)
+            except (RuntimeError, OSError) as error:  # stock git refuses some while it tidies up by itself
+                self.failures.append(error)
             self._seconds.append(time.perf_counter() - began)
         writer.requests.clear()
         connection.close()
