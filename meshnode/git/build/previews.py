@@ -1,12 +1,10 @@
 """Says what a merge would find: by a worker where it can (`git/worker/`), else by git.
 
-What a worker tells of the relation is not asked again; where it tells nothing, two processes answer side by side. Where the last
-merge of a replica needed git, and that git still waits, the next one most likely does too: both are asked at once.
+What a worker tells of the relation is not asked again; where it tells nothing, two processes answer side by side. So they do after a
+merge that a worker has left to git, for as long as that git waits: the next one most likely needs it too.
 """
 
 from __future__ import annotations
-
-from functools import partial
 
 from meshnode.base.background import both
 from meshnode.base.ids import ObjectId
@@ -14,7 +12,7 @@ from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
 from meshnode.git.build.merge_processes import IDLE_MAX, MergeProcesses
 from meshnode.git.build.merges import GitMerges
-from meshnode.git.build.worker_merges import merge_commits
+from meshnode.git.build.worker_merges import KnownMerge, merge_commits
 from meshnode.git.build.workshop import GitWorkshops
 from meshnode.git.disk.layout import GitDirectories
 from meshnode.git.read.ancestry import GitAncestry
@@ -55,23 +53,21 @@ class GitMergePreviews:
         Raises:
             Overloaded, DeadlineExceeded, Corrupt: as the methods of a workshop.
         """
-        by_worker = merge_commits(self._workers, self._layout.repository(key), ours, theirs, is_kept=False)
-        by_git = partial(self._merge_by_git, key, object_format, ours, theirs, favour)
-        merged: MergedTree | None = None
-        if favour is Favour.NONE and self._needed_git.get(key) and self._processes.is_waiting(key):
-            known, merged = await both(by_worker, by_git())
-        else:
-            known = await by_worker
-        self._needed_git.put(key, known.relation is not None and known.merge is None)
-        if known.relation is not None and known.merge is not None:
+        known = KnownMerge()
+        if not (favour is Favour.NONE and self._needed_git.get(key) and self._processes.is_waiting(key)):
+            known = await merge_commits(self._workers, self._layout.repository(key), ours, theirs, is_kept=False)
+            self._needed_git.put(key, known.relation is not None and known.merge is None)
+        if known.relation is None:
+            relation, merged = await both(
+                self._relation(key, ours, theirs), self._merge_by_git(key, object_format, ours, theirs, favour)
+            )
+            is_wanted = relation is not MergeRelation.UNRELATED or is_unrelated_allowed
+            return MergePreview(relation, merged if is_wanted else None)
+        if known.merge is not None:
             return MergePreview(known.relation, known.merge.result)
-        if known.relation is None and merged is None:
-            relation, merged = await both(self._relation(key, ours, theirs), by_git())
-        else:
-            relation = known.relation or await self._relation(key, ours, theirs)
-        if relation is MergeRelation.UNRELATED and not is_unrelated_allowed:
-            return MergePreview(relation, None)
-        return MergePreview(relation, merged or await by_git())
+        if known.relation is MergeRelation.UNRELATED and not is_unrelated_allowed:
+            return MergePreview(known.relation, None)
+        return MergePreview(known.relation, await self._merge_by_git(key, object_format, ours, theirs, favour))
 
     async def _relation(self, key: ReplicaKey, ours: ObjectId, theirs: ObjectId) -> MergeRelation:
         bases = await self._ancestry.merge_bases(key, MergeBaseKind.BEST, [ours, theirs])
