@@ -217,7 +217,7 @@ class GitProcess:
 
     def allow(self, deadline_ms: int) -> None:
         """Let it run for so long from now on, whatever its deadline was."""
-        if not self._exited.done():
+        if not self._exited.done() and self._stdout_fd >= 0:
             self._timer.cancel()
             self._deadline_ms = deadline_ms
             self._timer = self._loop.call_later(deadline_ms / 1000, self._expire)
@@ -291,7 +291,6 @@ class GitProcess:
             return
         self._loop.remove_reader(self._pidfd)
         os.close(self._pidfd)
-        self._timer.cancel()
         self._is_expired = self._is_expired and returncode == -signal.SIGKILL  # it may have been done just in time
         self._exited.set_result(returncode)
         self._notes.git_ms += (self._loop.time() - self._started_s) * 1_000
@@ -358,6 +357,9 @@ class GitProcess:
             self._process.stderr.close()
 
     def _close_pipes(self) -> None:
+        # Until now the timer made the loop hold this. Else the garbage collector could close a pipe behind the back of a
+        # generator that was dropped with it, which then stops the loop's watch of a descriptor that is somebody else's.
+        self._timer.cancel()
         self._close_stdin()
         self._close_stdout()
         self._close_stderr()

@@ -461,3 +461,27 @@ def test_lines_of_the_complaint_are_handed_out_as_they_come(run: Run) -> None:
         assert max(map(len, lines)) <= 4_096
 
     run(scenario())
+
+
+async def test_a_process_that_was_dropped_in_a_generator_is_closed_by_that_and_not_by_the_garbage_collector() -> None:
+    commands = GitCommands()
+    before = descriptors()
+    ended = asyncio.Event()
+
+    async def output() -> AsyncIterator[bytes]:
+        try:
+            async with await commands.open(["version"], git_dir=None, deadline_ms=600_000, stdin=False) as process:
+                await process.wait()
+                yield await process.read()
+        finally:
+            ended.set()
+
+    circle: list[object] = [chunks := output()]
+    circle.append(circle)
+    assert (await anext(chunks)).startswith(b"git version")
+    during = descriptors()
+    del circle, chunks
+    gc.collect()
+    assert descriptors() == during != before
+    await ended.wait()
+    assert descriptors() == before
