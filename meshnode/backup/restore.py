@@ -24,6 +24,7 @@ from meshnode.backup.storage import FileMissing, Storage, StorageFailed
 from meshnode.backup.workers import for_each
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, NotFound, PeerUnavailable, RepositoryNotFound
 from meshnode.base.ids import RepositoryName
+from meshnode.base.iterators import closing
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.process.command import GitCommands
 from meshnode.ports import Clock, Entropy
@@ -169,7 +170,8 @@ class Restorer:
                 raise
 
         try:
-            return await self.source.repository.create_from_bundle(messages())
+            async with closing(bundle):
+                return await self.source.repository.create_from_bundle(messages())
         except MeshError:
             if damage:
                 raise damage[0] from None

@@ -29,6 +29,7 @@ from meshnode.base.errors import (
     PeerUnavailable,
     ReplicaBehind,
 )
+from meshnode.base.iterators import close, closing
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.client.acting import user_metadata
 from meshnode.client.nodes import Nodes
@@ -95,8 +96,14 @@ class Caller:
         *,
         timeout_ms: int = STREAM_MS,
     ) -> M:
-        """Many messages, one answer. Sent again where that is safe and the messages are still there. Raises MeshError."""
-        upload = _Upload(requests)
+        """Many messages, one answer. Sent again where that is safe and the messages are still there. Raises MeshError.
+
+        An asynchronous generator of messages is closed at the end, so that what works behind it stops with a refusal.
+        """
+        async with aclosing(_Upload(requests)) as upload:
+            return await self._upload(method, upload, answer, timeout_ms)
+
+    async def _upload(self, method: Method, upload: _Upload, answer: type[M], timeout_ms: int) -> M:
         first = await upload.take_first()
         if first is not None:
             first = upload.kept[0] = self._prepared(method, first)
@@ -228,6 +235,10 @@ class _Upload:
                 self.kept = [await anext(self._rest)]
         return self.kept[0] if self.kept else None
 
+    async def aclose(self) -> None:
+        """Close what the messages come from."""
+        await close(self._rest)
+
     async def send(self) -> AsyncIterator[bytes]:
         """All messages, for one attempt."""
         for message in self.kept:
@@ -301,8 +312,9 @@ def _decoded(kind: type[M], body: bytes) -> M:
 
 async def _iterated(messages: Iterable[Message] | AsyncIterator[Message]) -> AsyncIterator[Message]:
     if isinstance(messages, AsyncIterator):
-        async for message in messages:
-            yield message
+        async with closing(messages):
+            async for message in messages:
+                yield message
         return
     for message in messages:
         yield message

@@ -17,6 +17,7 @@ from typing import Final
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, RefConflict
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, symbolic_target
+from meshnode.base.iterators import closing
 from meshnode.core.refs import digest_of
 from meshnode.git.disk.files import on_disk
 from meshnode.git.process.command import GitCommands
@@ -178,14 +179,15 @@ class Switch:
         """The pack of a bundle, without the header."""
         head = b""
         is_begun = False
-        async for message in self._cluster.api.repository.get_bundle(request):
-            if is_begun:
-                yield message.data
-                continue
-            head += message.data
-            _, end, pack = head.partition(b"\n\n")
-            if end:
-                is_begun = True
-                yield pack
+        async with closing(self._cluster.api.repository.get_bundle(request)) as messages:
+            async for message in messages:
+                if is_begun:
+                    yield message.data
+                    continue
+                head += message.data
+                _, end, pack = head.partition(b"\n\n")
+                if end:
+                    is_begun = True
+                    yield pack
         if not is_begun:
             raise MeshError("the cluster's bundle has no end of its header")

@@ -9,7 +9,7 @@ import grpc
 import pytest
 
 from meshnode.auth.answers import CallFailed
-from meshnode.base.errors import OutcomeUnknown
+from meshnode.base.errors import MeshError, OutcomeUnknown
 from meshnode.base.iterators import close
 from meshnode.client.caller import Caller
 from meshnode.client.positions import Positions, ReadLevel
@@ -106,3 +106,23 @@ async def test_a_long_write_whose_end_nobody_told_may_have_taken_effect() -> Non
     await anext(answers)
     with pytest.raises(OutcomeUnknown):
         await anext(answers)
+
+
+@pytest.mark.parametrize("failure", [NOT_CONNECTED, BROKEN])
+async def test_what_works_behind_an_upload_stops_when_the_upload_fails(
+    failure: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("meshnode.client.caller.PASSES_MAX", 1)
+    ends: list[str] = []
+
+    async def source() -> AsyncIterator[pb.CommitFilesRequest]:
+        try:
+            for message in messages():
+                yield message
+        finally:
+            ends.append("closed")
+
+    held = source()  # so that it is not the garbage collector who closes it
+    with pytest.raises(MeshError):
+        await commit(held, Node(failure))
+    assert ends == ["closed"]
