@@ -23,13 +23,14 @@ from meshnode.git.worker.ask_git import AskGit
 from meshnode.git.worker.merge_base import merge_base
 from meshnode.git.worker.stores import ObjectStores
 from meshnode.git.worker.text_merge import TEXT_BYTES_MAX
-from meshnode.git.worker.tree_format import BLOB, TREE, TREE_BYTES_MAX
+from meshnode.git.worker.tree_format import BLOB, TREE, TREE_BYTES_MAX, new_parsed
 from meshnode.git.worker.tree_merge import merge_trees
 
 _KINDS: Final = {BLOB: pygit2.enums.ObjectType.BLOB, TREE: pygit2.enums.ObjectType.TREE}
 _BYTES_MAX: Final = {BLOB: TEXT_BYTES_MAX, TREE: TREE_BYTES_MAX}
 _CACHE_BYTES_MAX: Final = 32 << 20
 """Memory for the commits and trees that libgit2 keeps; it would keep eight times as much."""
+_PARSED: Final = new_parsed()
 _PR_SET_PDEATHSIG: Final = 1
 _TRIES: Final = 2
 """A pack may have gone, and its objects be in a new one, since the directory was read."""
@@ -61,7 +62,7 @@ def merge_commits(repository: pygit2.Repository, ours: str, theirs: str, is_kept
 def merge(repository: pygit2.Repository, base: str | None, ours: str, theirs: str, is_kept: bool) -> dict[str, Any]:
     """What merging three trees gives, with the objects that are new where it `is_kept`. Raises AskGit."""
     start = None if base is None else bytes.fromhex(base)
-    merged = merge_trees(start, bytes.fromhex(ours), bytes.fromhex(theirs), partial(_read, repository.odb))
+    merged = merge_trees(start, bytes.fromhex(ours), bytes.fromhex(theirs), partial(_read, repository.odb), _PARSED)
     return {
         "tree": merged.tree.hex(),
         "texts": [b64encode(path).decode() for path in merged.texts],

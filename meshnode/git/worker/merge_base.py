@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
 import pygit2
 
+from meshnode.base.lru import LruCache
 from meshnode.git.worker.ask_git import AskGit
 
 COMMITS_MAX: Final = 4_000
 """Most commits that one side has beyond the base; git's compiled loop is faster with more."""
+
+_WALKED: Final[LruCache[tuple[str, str], frozenset[pygit2.Oid]]] = LruCache(
+    5 * COMMITS_MAX, weigh=lambda _, commits: len(commits) + 4
+)
+"""Merges into one branch walk from its tip again and again; ids say what is found, in whichever repository."""
 
 
 def merge_base(repository: pygit2.Repository, ours: str, theirs: str) -> str:
@@ -23,18 +28,20 @@ def merge_base(repository: pygit2.Repository, ours: str, theirs: str) -> str:
     found = repository.merge_base(ours, theirs)
     if found is None:
         raise AskGit
-    if str(found) not in {ours, theirs}:
-        own = set(_beyond(repository, found, ours))
-        if not own.isdisjoint(_beyond(repository, found, theirs)):
-            raise AskGit
-    return str(found)
-
-
-def _beyond(repository: pygit2.Repository, base: pygit2.Oid, tip: str) -> Iterator[pygit2.Oid]:
-    """What a commit has that `base` has not, and perhaps more. Raises AskGit."""
-    walk = repository.walk(tip)
-    walk.hide(base)
-    for commit in islice(walk, COMMITS_MAX):
-        yield commit.id
-    if next(walk, None) is not None:
+    base = str(found)
+    if base not in {ours, theirs} and not _beyond(repository, base, ours).isdisjoint(_beyond(repository, base, theirs)):
         raise AskGit
+    return base
+
+
+def _beyond(repository: pygit2.Repository, base: str, tip: str) -> frozenset[pygit2.Oid]:
+    """What a commit has that `base` has not, and perhaps more. Raises AskGit."""
+    found = _WALKED.get((base, tip))
+    if found is None:
+        walk = repository.walk(tip)
+        walk.hide(base)
+        found = frozenset([commit.id for commit in islice(walk, COMMITS_MAX)])
+        if next(walk, None) is not None:
+            raise AskGit
+        _WALKED.put((base, tip), found)
+    return found

@@ -109,19 +109,25 @@ class WorkerPool:
         if self._idle.empty() and self._ready == self._count < self._workers_max and now >= self._rests_until:
             self._count += 1
             self._run(self._start())
+        worker = await self._next_idle() if self._idle.empty() else self._idle.get_nowait()
+        if worker is None:
+            return None
+        asking = self._run(self._ask(worker, repository, what, given))
+        done, _ = await asyncio.wait([asking], timeout=self._wait_s)
+        return asking.result() if done else None
+
+    async def _next_idle(self) -> _Worker | None:
+        """The next worker that comes free; None where none does in time."""
         if not self._ready or self._waiting >= WAITING_MAX:
             return None
         self._waiting += 1
         try:
             async with asyncio.timeout(self._wait_s):
-                worker = await self._idle.get()
+                return await self._idle.get()
         except TimeoutError:
             return None
         finally:
             self._waiting -= 1
-        asking = self._run(self._ask(worker, repository, what, given))
-        done, _ = await asyncio.wait([asking], timeout=self._wait_s)
-        return asking.result() if done else None
 
     def _run(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Do something that goes on when its caller has left: in a context of its own, as no call is charged with it."""

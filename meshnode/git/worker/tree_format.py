@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from functools import lru_cache
 from hashlib import sha1
 from typing import Final, TypeAlias
 
+from meshnode.base.lru import LruCache
 from meshnode.git.worker.ask_git import AskGit
 
 BLOB: Final = "blob"
@@ -24,6 +24,8 @@ Entry: TypeAlias = tuple[bytes, bytes]
 Entries: TypeAlias = dict[bytes, Entry]
 Contents: TypeAlias = dict[bytes, tuple[str, bytes]]
 """Kinds and contents of objects by their ids."""
+Parsed: TypeAlias = LruCache[bytes, tuple[int, Entries]]
+"""Sizes and entries of trees by their ids: merges into one branch meet the same ones again and again."""
 
 TREES_MAX: Final = 1_000
 """Trees read for one merge; git's own way costs as much as some hundred of them."""
@@ -32,7 +34,8 @@ TREE_BYTES_MAX: Final = 1 << 20
 
 _MODES: Final = TEXT_MODES | {b"120000", b"160000", DIRECTORY}
 _ENTRY: Final = re.compile(rb"([0-7]+) ([^\0]+)\0(.{20})", re.DOTALL)
-_SMALL_BYTES: Final = 16 << 10
+_KEPT_BYTES: Final = 64
+"""What a tree that is kept weighs beside its own bytes."""
 _FRAME: Final = 22
 """Bytes of an entry beside mode and name."""
 
@@ -59,8 +62,9 @@ def parse_tree(data: bytes) -> Entries:
     return entries
 
 
-_parse_small: Final = lru_cache(256)(parse_tree)
-"""Merges into one branch meet the same trees again and again."""
+def new_parsed() -> Parsed:
+    """Room for the trees of two of the largest merges."""
+    return LruCache(2 * TREE_BYTES_MAX, weigh=lambda _, kept: kept[0] + _KEPT_BYTES)
 
 
 def format_tree(entries: Entries) -> bytes:
@@ -76,10 +80,11 @@ def format_tree(entries: Entries) -> bytes:
 class Trees:
     """The trees of one merge, each read once; and some that are in memory only."""
 
-    def __init__(self, read: Read) -> None:
+    def __init__(self, read: Read, parsed: Parsed) -> None:
         self.made: Contents = {}
         """Trees that were made here and are in memory only."""
         self._read = read
+        self._parsed = parsed
         self._known: dict[bytes, Entries] = {EMPTY_TREE: {}}
         self._bytes = 0
 
@@ -89,12 +94,19 @@ class Trees:
             return {}
         known = self._known.get(oid)
         if known is None:
-            data = self._read(TREE, oid)
-            self._bytes += len(data)
+            size, known = self._parsed.get(oid) or self._parse(oid)
+            self._bytes += size
             if len(self._known) > TREES_MAX or self._bytes > TREE_BYTES_MAX:
                 raise AskGit
-            known = self._known[oid] = (_parse_small if len(data) <= _SMALL_BYTES else parse_tree)(data)
+            self._known[oid] = known
         return known
+
+    def _parse(self, oid: bytes) -> tuple[int, Entries]:
+        data = self._read(TREE, oid)
+        if self._bytes + len(data) > TREE_BYTES_MAX:
+            raise AskGit
+        self._parsed.put(oid, parsed := (len(data), parse_tree(data)))
+        return parsed
 
     def make(self, entries: Entries) -> bytes:
         """The id of a tree in memory."""

@@ -43,9 +43,11 @@ from meshnode.git.worker.tree_format import (
     Contents,
     Entries,
     Entry,
+    Parsed,
     Read,
     Trees,
     format_tree,
+    new_parsed,
     oid_of,
 )
 
@@ -67,13 +69,15 @@ class MergedTrees:
     """Paths of files whose contents were merged."""
 
 
-def merge_trees(base: bytes | None, ours: bytes, theirs: bytes, read: Read) -> MergedTrees:
-    """Do to `ours` what `theirs` did to `base` (None: an empty tree). Raises AskGit."""
+def merge_trees(
+    base: bytes | None, ours: bytes, theirs: bytes, read: Read, parsed: Parsed | None = None
+) -> MergedTrees:
+    """Do to `ours` what `theirs` did to `base` (None: an empty tree). `parsed` is what earlier merges read. Raises AskGit."""
     if theirs == base:
         return MergedTrees(ours)
     if ours == base:
         return MergedTrees(theirs)
-    trees = Trees(read)
+    trees = Trees(read, new_parsed() if parsed is None else parsed)
     merge = _Merge(trees, read)
     tree = merge.directory((base, ours, theirs), b"")
     if base is not None and any(merge.sought):

@@ -10,7 +10,7 @@ import pytest
 
 from meshnode.base.ids import empty_tree
 from meshnode.git.worker.ask_git import AskGit
-from meshnode.git.worker.tree_format import BLOB, DIRECTORY, TREE, TREE_BYTES_MAX, TREES_MAX, parse_tree
+from meshnode.git.worker.tree_format import BLOB, DIRECTORY, TREE, TREE_BYTES_MAX, TREES_MAX, new_parsed, parse_tree
 from meshnode.git.worker.tree_merge import MergedTrees, merge_trees
 
 Files = Mapping[str, str]
@@ -303,3 +303,18 @@ def test_tree_that_git_would_not_write_is_left_to_it(store: Store, what: str) ->
     for sides in ((base, ours, theirs), (theirs, ours, base)):
         with pytest.raises(AskGit):
             merge_trees(*sides, store.read)
+
+
+def test_trees_that_an_earlier_merge_read_are_not_read_again_and_count_as_if_they_were(store: Store) -> None:
+    parsed = new_parsed()
+    base, ours = store.tree(BASE), store.tree({**BASE, "d/e/z": "Z"})
+    for name in ("one", "two"):
+        store.asked.clear()
+        merged = merge_trees(base, ours, store.tree({**BASE, f"d/e/{name}": "N"}), store.read, parsed)
+        assert merged.tree == store.tree({**BASE, "d/e/z": "Z", f"d/e/{name}": "N"})
+    assert len(store.asked) == 3
+    many = {f"file-{number:06}": str(number) for number in range(TREE_BYTES_MAX // 100)}
+    large = [store.tree({**many, **more}) for more in ({}, {"a": "1"}, {"z": "2"})]
+    for _ in range(3):
+        with pytest.raises(AskGit):
+            merge_trees(*large, store.read, parsed)
