@@ -101,15 +101,16 @@ class Unverified:
 
 
 class JwtEncoder:
-    """Signs claims with one key."""
+    """Signs claims with one key: what `PyJWS.encode` gives, which would make the same header anew for each token."""
 
     def __init__(self, key: PrivateKey) -> None:
         self._key = key.rsa
-        self._header = {"kid": key.key_id}
+        self._header = encode_part(_to_json({"alg": ALGORITHM, "kid": key.key_id, "typ": "JWT"}))
 
     def encode(self, claims: Claims) -> str:
         """The token; takes 250 to 700 microseconds, nearly all of it the signature."""
-        return _JWS.encode(_to_json(claims), self._key, ALGORITHM, self._header)
+        signed = b"%b.%b" % (self._header, encode_part(_to_json(claims)))
+        return (b"%b.%b" % (signed, encode_part(_RS256.sign(signed, self._key)))).decode("ascii")
 
 
 def parse_token(token: str) -> Unverified:

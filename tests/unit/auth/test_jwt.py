@@ -6,6 +6,7 @@ import hmac
 import json
 from typing import Any
 
+import jwt
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
@@ -179,3 +180,8 @@ def test_no_claims_and_headers_get_more_than_an_answer(
     else:
         assert is_signed
         assert answer == full["iss"]
+
+
+def test_token_is_the_one_that_pyjwt_makes_of_the_same_claims() -> None:
+    own, claims = key(0), {"iss": "node:n1", "sub": "übung", "iat": 1.5}
+    assert JwtEncoder(own).encode(claims) == jwt.encode(claims, own.rsa, "RS256", {"kid": own.key_id})
