@@ -153,6 +153,8 @@ class AccessLog:
 
 def _write(access: Access) -> None:
     if access.outcome in {OK, CANCELLED}:
+        if access.is_introspection and not _LOG.is_debugging:
+            return
         write = _LOG.debug if access.is_introspection else _LOG.info
     elif access.is_challenge or not access.kind:
         write = _LOG.info  # a port on a network gets a lot that is no request at all

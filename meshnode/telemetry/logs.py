@@ -55,6 +55,11 @@ class EventLogger:
     def __init__(self, target: logging.Logger) -> None:
         self._target = target
 
+    @property
+    def is_debugging(self) -> bool:
+        """Whether `debug` writes anything."""
+        return self._target.isEnabledFor(logging.DEBUG)
+
     def debug(self, event: str, /, **fields: object) -> None:
         """For whoever looks for a defect."""
         self._log(logging.DEBUG, event, fields)

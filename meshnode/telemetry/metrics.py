@@ -221,7 +221,7 @@ class Metrics:
 
     def count_round(self, *, kind: str, outcome: str) -> None:
         """A round of this coordinator ended: "published", "aborted", "conflict", "unknown"."""
-        self._rounds.labels(kind, outcome).inc()
+        _series(self._rounds, kind, outcome).inc()
 
     def time_round(self, step: str, duration_s: float) -> None:
         """A step of a round ("waited", "votes", "publish", "commit", "total") took this long."""
@@ -233,7 +233,7 @@ class Metrics:
 
     def count_vote(self, vote: str) -> None:
         """This node voted: "granted", "stored" or "refused"."""
-        self._votes.labels(vote).inc()
+        _series(self._votes, vote).inc()
 
     def count_repair(self, outcome: str) -> None:
         """A repair on this node ended: "done", "failed", "set aside"."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import field
+from functools import lru_cache
 from typing import Any, Final, TypeVar
 from urllib.parse import quote, unquote
 
@@ -35,6 +36,7 @@ Handler = Callable[[Any, "Call"], Any]
 M = TypeVar("M")
 
 _REQUEST_ID_CHARS_MAX: Final = 64
+_PEERS_KEPT: Final = 1_024
 
 
 @dataclass(kw_only=True)
@@ -102,6 +104,7 @@ def request_id_of(metadata: Mapping[str, str | bytes], fresh: str) -> str:
     return fresh
 
 
+@lru_cache(_PEERS_KEPT)
 def peer_of(address: str) -> str:
     """The host that gRPC calls `ipv4:127.0.0.1:4711` or `ipv6:%5B::1%5D:4711`; anything else as it is."""
     family, _, rest = unquote(address).partition(":")

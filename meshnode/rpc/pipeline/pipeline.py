@@ -13,8 +13,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import aclosing, asynccontextmanager
-from typing import Any, Final, Protocol
+from contextlib import aclosing
+from typing import Any, Final, Protocol, TypeVar
 
 import grpc
 from google.protobuf.message import Message
@@ -45,6 +45,7 @@ from meshnode.telemetry.logs import bind
 from meshnode.wire.message import parse
 from meshnode.wire.status import Status, status_of
 
+T = TypeVar("T")
 Unary = Callable[[bytes, Context], Awaitable[bytes]]
 Streaming = Callable[[Any, Context], Awaitable[None]]
 
@@ -109,16 +110,15 @@ class Pipeline:
         async def serve(body: bytes, context: Context) -> bytes:
             exchange = _Exchange(self, method, context, MessageTrace.of(body))
             exchange.messages.bytes_in = len(body)
-            last = b""
-            async with exchange.ending():
-                await exchange.authenticate(body)
-                with self.admission.enter(exchange.caller, method):
-                    call = exchange.call(body)
-                    request = parse(method.input, body)
-                    await exchange.begin(request)
-                    async with exchange.deadline(call):
-                        last = await answer(exchange, request, call)
-            return last
+            return await exchange.to_its_end(steps(exchange, body)) or b""
+
+        async def steps(exchange: _Exchange, body: bytes) -> bytes:
+            await exchange.authenticate(body)
+            with self.admission.enter(exchange.caller, method):
+                call = exchange.call(body)
+                request = parse(method.input, body)
+                await exchange.begin(request)
+                return await exchange.in_time(call, answer(exchange, request, call))
 
         return serve
 
@@ -127,13 +127,18 @@ class Pipeline:
 
         async def serve(_: object, context: Context) -> None:
             exchange = _Exchange(self, method, context, MessageTrace())
-            async with exchange.ending():
-                await exchange.authenticate(None)
-                with self.admission.enter(exchange.caller, method):
-                    call = exchange.call(b"")
-                    async with exchange.deadline(call), aclosing(exchange.requests()) as requests:
-                        await exchange.messages.answer(run(requests, call))
-                        await exchange.messages.drain(requests)
+            await exchange.to_its_end(steps(exchange))
+
+        async def steps(exchange: _Exchange) -> None:
+            await exchange.authenticate(None)
+            with self.admission.enter(exchange.caller, method):
+                call = exchange.call(b"")
+                await exchange.in_time(call, answer(exchange, call))
+
+        async def answer(exchange: _Exchange, call: Call) -> None:
+            async with aclosing(exchange.requests()) as requests:
+                await exchange.messages.answer(run(requests, call))
+                await exchange.messages.drain(requests)
 
         return serve
 
@@ -155,7 +160,7 @@ class _Exchange:
         self._asked: Message | None = None
         self._notes = RequestNotes()
         self._peer = peer_of(context.peer())
-        self._request_id = request_id_of(self._metadata, pipeline.entropy.new_id())
+        self._request_id = request_id_of(self._metadata, "") or pipeline.entropy.new_id()
         self._started_ms = pipeline.clock.monotonic_ms()
         self._is_on_record = False
 
@@ -241,13 +246,12 @@ class _Exchange:
         check = None if self._verified is None else self._verified.check_body
         return self.messages.requests(check, self.begin)
 
-    @asynccontextmanager
-    async def deadline(self, call: Call) -> AsyncIterator[None]:
-        """Stop what runs when the call's time is over."""
+    async def in_time(self, call: Call, work: Awaitable[T]) -> T:
+        """Do `work`, which is stopped when the call's time is over."""
         left_ms = max(0, call.deadline_ms - self._pipeline.clock.monotonic_ms())
         try:
             async with asyncio.timeout(left_ms / 1000) as timeout:
-                yield
+                return await work
         except TimeoutError as error:
             if not timeout.expired():
                 raise
@@ -256,15 +260,15 @@ class _Exchange:
             # The servicer was stopped somewhere: whether before or after its commit point is not known here.
             raise OutcomeUnknown("request took too long; its outcome is not known", time_ms=left_ms) from error
 
-    @asynccontextmanager
-    async def ending(self) -> AsyncIterator[None]:
-        """Turn however the call ends into a status, sign it, and take note."""
+    async def to_its_end(self, work: Awaitable[T]) -> T | None:
+        """Do `work`; turn however it ends into a status, sign that, and take note."""
+        result = None
         bind(request_id=self._request_id)
         status = Status(grpc.StatusCode.CANCELLED, "client went away")
         try:
             try:
                 with taking_notes() as self._notes:
-                    yield
+                    result = await work
                 status = OK
             except MeshError as error:
                 status = status_of(error)
@@ -280,6 +284,7 @@ class _Exchange:
                 await self._end_act(status)
             finally:
                 self._note(status)
+        return result
 
     async def _end_act(self, status: Status) -> None:
         """Say how an administrative action ended; once, whichever way the call ends."""
