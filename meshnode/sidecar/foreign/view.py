@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Final
 from weakref import WeakValueDictionary
 
-from meshnode.base.errors import Corrupt, InvalidRequest
+from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import PartitionId, RepositoryId
 from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
@@ -33,6 +33,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk, remove_tree
 from meshnode.git.disk.layout import NO_HEAD
 from meshnode.git.process.command import GitCommands
+from meshnode.sidecar.foreign.settings import ForeignSettings
 
 SERVED: Final = re.compile(
     r"core\.(?:repositoryformatversion|sharedrepository|logallrefupdates)"
@@ -86,7 +87,7 @@ class Views:
     def __init__(self, directory: Path, commands: GitCommands) -> None:
         """What an earlier process left in `directory` is removed."""
         self._directory = directory.absolute()
-        self._commands = commands
+        self._settings = ForeignSettings(commands)
         self._known: LruCache[RepositoryId, View] = LruCache(VIEWS_KEPT, weigh=lambda _key, _view: 1)
         self._making: WeakValueDictionary[RepositoryId, asyncio.Lock] = WeakValueDictionary()
         remove_tree(self._directory)
@@ -115,7 +116,7 @@ class Views:
             return known
 
     async def _make(self, identity: RepositoryId, git_dir: Path) -> View:
-        found = await read_settings(self._commands, git_dir)
+        found = await self._settings.read(git_dir)
         settings = [pair for pair in found if SERVED.fullmatch(pair[0])]
         key = ReplicaKey(_HOME, identity)
         place = self.repository(key)
@@ -142,19 +143,6 @@ def identity_of(git_dir: Path) -> RepositoryId:
     return RepositoryId(hashlib.sha256(b"\0".join(facts)).hexdigest()[:32])
 
 
-async def read_settings(commands: GitCommands, git_dir: Path) -> list[tuple[str, str]]:
-    """All settings in order, by names in lower case; what the file includes is not read. Raises Corrupt."""
-    if not await on_disk(os.path.exists, git_dir / "config"):
-        return []
-    done = await commands.run(
-        ["config", "--file", str(git_dir / "config"), "--no-includes", "--null", "--list"], git_dir=None
-    )
-    if done.returncode != 0:
-        raise Corrupt("the repository's configuration cannot be read", detail=_last_line(done.stderr, git_dir))
-    pairs = [record.decode(errors="replace").partition("\n") for record in done.stdout.split(b"\0") if record]
-    return [(name.lower(), value if is_set else "true") for name, is_set, value in pairs]
-
-
 def format_settings(settings: list[tuple[str, str]]) -> str:
     """The text of a configuration file; the repository is bare in it, whatever the foreign one says."""
     lines = ["[core]", "\tbare = true"]
@@ -174,8 +162,3 @@ def _make_view(place: Path, git_dir: Path, settings: list[tuple[str, str]]) -> N
             (place / name).symlink_to(git_dir.absolute() / name)
     (place / "HEAD").write_text(NO_HEAD)
     (place / "config").write_text(format_settings(settings))
-
-
-def _last_line(stderr: bytes, git_dir: Path) -> str:
-    lines = stderr.decode(errors="replace").strip().splitlines() or [""]
-    return lines[-1].replace(str(git_dir.absolute()), "the repository")[:200]
