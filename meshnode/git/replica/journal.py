@@ -143,6 +143,11 @@ def drop_record(directory: Path, round_id: RoundId) -> None:
         durable.unlink(directory / f"{round_id}{suffix}", is_missing_fine=True)
 
 
+def drop_applied(directory: Path, round_id: RoundId) -> None:
+    """Forget a round whose pack, if it has one, is published. Repeatable, not synced."""
+    durable.unlink(directory / f"{round_id}.json", is_missing_fine=True)
+
+
 def drop_strays(directory: Path) -> None:
     """Remove packs and temporary files that no record names."""
     files = list(_files(directory))

@@ -33,6 +33,7 @@ from meshnode.git.replica.creation import create_replica
 from meshnode.git.replica.filling import Filling, replace_replica
 from meshnode.git.replica.journal import (
     JournalRecord,
+    drop_applied,
     drop_record,
     drop_strays,
     keep_pack,
@@ -373,7 +374,7 @@ class GitReplicaStore:
     def _record(self, key: ReplicaKey, round_: Round) -> None:
         self._replicas.history(key).append(round_)
         self._step(APPLY_HISTORY)
-        drop_record(self._layout.journal(key), round_.round_id)
+        drop_applied(self._layout.journal(key), round_.round_id)
         self._step(APPLY_JOURNAL)
 
     async def _move_snapshot(self, round_: Round) -> None:
