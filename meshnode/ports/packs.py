@@ -192,6 +192,12 @@ class PackStore(Protocol):
         """
         ...
 
+    async def read_first(
+        self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()
+    ) -> SmallPush | None:
+        """`read_small` for a repository that is being created: the pack has to bring all that `tips` lead to."""
+        ...
+
     def release_small(self, key: ReplicaKey, round_id: RoundId) -> None:
         """Forget a small push that `read_small` took in. Idempotent."""
         ...

@@ -211,6 +211,12 @@ class _Packs:
         await self._process.gate()
         return await self._inner.read_small(key, round_id, data, tips, commits=commits)
 
+    async def read_first(
+        self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()
+    ) -> SmallPush | None:
+        await self._process.gate()
+        return await self._inner.read_first(data, object_format, tips, commits=commits)
+
     def release_small(self, key: ReplicaKey, round_id: RoundId) -> None:
         self._inner.release_small(key, round_id)
 

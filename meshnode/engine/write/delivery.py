@@ -18,7 +18,7 @@ from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest
-from meshnode.base.ids import Generation, ObjectId, RefName
+from meshnode.base.ids import Generation, ObjectId, RefName, RepositoryName
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit
@@ -36,7 +36,7 @@ from meshnode.engine.write.shared_rounds import (
 )
 from meshnode.engine.write.shipping import Shipment
 from meshnode.engine.write.writer import Draft, Request, Writer
-from meshnode.ports import PackFix, PackIngest, RefsSnapshot, StageChunk, StageFix, WriteResult
+from meshnode.ports import PackFix, PackIngest, RefsSnapshot, StageChunk, StageFix, WholePack, WriteResult
 
 CHUNK_BYTES: Final = 512 << 10
 """Size of the messages between nodes; a stream's cost goes by messages up to about this size."""
@@ -72,10 +72,13 @@ class _NotWhole(Exception):
 class Delivery:
     """One write that may bring objects. Runs once."""
 
-    def __init__(self, writer: Writer, record: Record | None, key: ReplicaKey, object_format: str) -> None:
+    def __init__(
+        self, writer: Writer, record: Record | None, name: RepositoryName, key: ReplicaKey, object_format: str
+    ) -> None:
         """`record` None: the write creates the repository; its draft then sees no references."""
         self._writer = writer
         self._record = record
+        self._name = name
         self.key: Final = key
         self._object_format = object_format
         self.pack_id = ""
@@ -92,7 +95,7 @@ class Delivery:
     @classmethod
     def to(cls, writer: Writer, record: Record) -> Delivery:
         """One write to a repository that exists."""
-        return cls(writer, record, record.key, record.object_format)
+        return cls(writer, record, record.name, record.key, record.object_format)
 
     async def run(
         self,
@@ -108,7 +111,7 @@ class Delivery:
     ) -> WriteResult | None:
         """Take the objects in, check that the new values of `edits` are whole, and write what `make_draft` says.
 
-        `shared`: where the write may wait for others, if it is small. `edits` and `deleted` then name every reference that it may
+        `shared`: where the write may wait for others, if it is small; one that creates its repository then goes whole, and alone. `edits` and `deleted` then name every reference that it may
         change, and `make_draft` may be called again. `shallow`: commits at which the sender's history ends. `leave_out` None: one value that is
         not whole refuses the write. None where the draft found nothing to do.
 
@@ -123,21 +126,27 @@ class Delivery:
             await writer.replicas.catch_up(key, self._record.generation)
         line: AbstractAsyncContextManager[None] = nullcontext()
         is_small = len(edits) + len(deleted) <= SHARED_CHANGES_MAX and not shallow
-        if shared is not None and is_small and self._record is not None and shared.is_allowed:
+        whole: WholePack | None = None
+        if shared is not None and is_small and shared.is_allowed:
             try:
                 head, pack = (b"", None) if pack is None else await _begin(pack)
             except InvalidRequest as error:  # the client's end of it broke
                 raise PackRefused(error.message, **error.fields) from error
-            if head is not None:
+            if head is not None and self._record is None:
+                whole = await self._read_first(head, edits)
+            elif head is not None:
                 try:
                     async with own_faults_first(writer.replicas, key):
                         return await self._share(shared, head, edits, make_draft, make_request, deleted=deleted)
                 except NeedsGit:
                     self.is_deciding = False  # it may have been sent with others once, and been overtaken
-                line = shared.at_git.place(self._record.name)
+            if head is not None and whole is None:
+                line = shared.at_git.place(self._name)
         try:
             async with line, own_faults_first(writer.replicas, key):
-                return await self._try(pack, edits, make_draft, make_request, shallow=shallow, leave_out=leave_out)
+                return await self._try(
+                    whole or pack, edits, make_draft, make_request, shallow=shallow, leave_out=leave_out
+                )
         except _NotWhole as found:
             assert leave_out is not None
             rest = [edit for edit in edits if edit.name not in found.reasons] if leave_out(found.reasons) else []
@@ -148,6 +157,19 @@ class Delivery:
             for round_id in {first, self.round_id}:
                 if round_id != self.round_id or not self.is_deciding:
                     await writer.replicas.clean_up(writer.replicas.disk.store.discard(key, round_id))
+
+    async def _read_first(self, data: bytes, edits: Sequence[RefEdit]) -> WholePack | None:
+        """The small pack of a new repository, checked, as it travels with its round; None where git must check it. Raises PackRefused."""
+        packs = self._writer.replicas.disk.packs
+        tips, commits = new_tips(edits)
+        try:
+            small = await packs.read_first(data, self._object_format, tips, commits=commits)
+        except InvalidRequest as error:
+            raise PackRefused(error.message, **error.fields) from error
+        if small is None:
+            return None
+        self.pack_id, self._size_bytes = small.pack_id, small.size_bytes
+        return packs.join([small], self._object_format)
 
     async def _share(
         self,
@@ -189,7 +211,7 @@ class Delivery:
 
     async def _try(
         self,
-        pack: AsyncIterator[bytes] | None,
+        pack: AsyncIterator[bytes] | WholePack | None,
         edits: Sequence[RefEdit],
         make_draft: MakeDeliveryDraft,
         make_request: Callable[[], Awaitable[Request]],
@@ -223,7 +245,7 @@ class Delivery:
     async def _receive(
         self,
         shipment: Shipment,
-        pack: AsyncIterator[bytes] | None,
+        pack: AsyncIterator[bytes] | WholePack | None,
         edits: Sequence[RefEdit],
         *,
         shallow: Collection[ObjectId],
@@ -231,6 +253,10 @@ class Delivery:
     ) -> bool:
         """Take the pack in and check what it brings; whether there was one."""
         disk = self._writer.replicas.disk
+        if isinstance(pack, WholePack):
+            shipment.bring(pack)
+            await disk.packs.take_whole(self.key, shipment.round_id, self._object_format, pack)
+            return True
         oids, commits = await in_background(len(edits), new_tips, edits)
         if pack is None:
             if oids:

@@ -11,7 +11,7 @@ import logging
 from typing import Any
 
 from meshnode.base.errors import Fenced, RepositoryExists
-from meshnode.base.ids import HEAD, symbolic
+from meshnode.base.ids import HEAD, RepositoryName, symbolic
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import WriteKind
 from meshnode.engine.ground.records import RecordAt
@@ -30,10 +30,18 @@ class FirstPush(PushRun):
     """Takes one parsed push to its report, and makes its repository."""
 
     def __init__(
-        self, *, writes: ApiWrites, place: InitialPlacement, object_format: str, mark: str | None, **push: Any
+        self,
+        *,
+        writes: ApiWrites,
+        name: RepositoryName,
+        place: InitialPlacement,
+        object_format: str,
+        mark: str | None,
+        **push: Any,
     ) -> None:
         """`mark`: where the catalog remembers that this push made its repository; None: it does not. `push` is as for `PushRun`."""
-        super().__init__(writer=writes.writer, delivery=Delivery(writes.writer, None, place.key, object_format), **push)
+        delivery = Delivery(writes.writer, None, name, place.key, object_format)
+        super().__init__(writer=writes.writer, delivery=delivery, shared=writes.shared, name=name, **push)
         self._writes = writes
         self._place = place
         self._object_format = object_format

@@ -57,7 +57,7 @@ class ApiImports:
         key = place.key
         head = default_branch or source.default_branch or FIRST_BRANCHES[0]
         edits = (RefEdit(HEAD, None, symbolic(head)), *_edits(source))
-        delivery = Delivery(self.writes.writer, None, key, source.object_format)
+        delivery = Delivery(self.writes.writer, None, name, key, source.object_format)
         request = Request(request_key, actor)
         mark = request_mark_key(WriteKind.CREATE, (name,), request_key=request_key, actor=actor)
 
@@ -81,7 +81,7 @@ class ApiImports:
             await self.writes.reserve(
                 name, key.repository, mark
             )  # a name that is taken is said before anything is sent
-            result = await delivery.run(source.pack, edits, draft, make_request)
+            result = await delivery.run(source.pack, edits, draft, make_request, shared=self.writes.shared)
             assert result is not None
             self.writes.writer.records.note_name(name, key.repository)
             return result

@@ -176,6 +176,14 @@ class MemoryPackStore:
         pack = MemoryPack(data)
         return MemorySmallPush(pack) if pack.objects.issuperset(tips) else None
 
+    async def read_first(
+        self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()
+    ) -> SmallPush | None:
+        """Take a pack that brings all tips."""
+        del object_format, commits
+        pack = MemoryPack(data)
+        return MemorySmallPush(pack) if tips and pack.objects.issuperset(tips) else None
+
     def release_small(self, key: ReplicaKey, round_id: RoundId) -> None:
         """Nothing: parents are the disk's to know here."""
 

@@ -13,7 +13,7 @@ Source: git's connected.c and list-objects.c for what a walk looks at.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -24,7 +24,7 @@ from meshnode.git.disk.files import on_disk
 from meshnode.git.replica.connectivity import NewPack
 from meshnode.git.replica.object_checks import READ_BY_GIT, is_plain_file
 from meshnode.git.replica.packs import open_pack, pack_names
-from meshnode.ports import ObjectKind, Objects
+from meshnode.ports import ObjectKind, Objects, RawObject
 
 OBJECTS_MAX: Final = 200
 """Most objects in a pack that is checked here; a walk over more is left to git, which finds its way in a compiled
@@ -40,6 +40,9 @@ _ENTRY: Final = {size: re.compile(rb"([0-7]+) ([^\0]+)\0(.{%d})" % size, re.DOTA
 _TREE: Final = b"40000"
 _GITLINK: Final = b"160000"
 
+Read = Callable[[Sequence[ObjectId], int], Awaitable[list[RawObject | None]]]
+"""Objects of the replica, of so many bytes at most. Raises MeshError."""
+
 
 async def find_footing(
     objects: Objects, key: ReplicaKey, pack: NewPack, tips: Collection[ObjectId], references: Collection[str]
@@ -51,16 +54,18 @@ async def find_footing(
         brought = await on_disk(_read, pack)
     except MeshError:
         return None
-    return None if brought is None else await find_footing_of(objects, key, brought, tips, references)
+    if brought is None:
+        return None
+    return await find_footing_of(lambda oids, most: objects.read(key, oids, bytes_max=most), brought, tips, references)
 
 
 async def find_footing_of(
-    objects: Objects, key: ReplicaKey, brought: Brought, tips: Collection[ObjectId], references: Collection[str]
+    read: Read, brought: Brought, tips: Collection[ObjectId], references: Collection[str]
 ) -> frozenset[str] | None:
     """`find_footing` for objects that were read already."""
     try:
         links = _Links(brought)
-        is_connected = links.follow(tips, references) and await links.meet(objects, key)
+        is_connected = links.follow(tips, references) and await links.meet(read)
         return frozenset(links.parents) if is_connected and (brought.is_checked or links.has_seen_all()) else None
     except MeshError:  # damage, too large, no answer: git says what it is
         return None
@@ -150,11 +155,11 @@ class _Links:
         """
         return all(kind == "blob" or oid in self._seen for oid, kind in self.brought.kinds.items())
 
-    async def meet(self, objects: Objects, key: ReplicaKey) -> bool:
+    async def meet(self, read: Read) -> bool:
         """Go down the new trees beside the parents' until all is found; False where something is not."""
         if not self._roots:
             return True
-        beside = await self._parent_trees(objects, key)
+        beside = await self._parent_trees(read)
         self._reached |= {(True, oid) for oid in beside}
         level: list[_Pair] = []
         for root in self._roots:
@@ -165,7 +170,7 @@ class _Links:
                 return False
         while level:
             wanted = list(dict.fromkeys(oid for pair in level for oid in pair.beside))
-            known = dict(zip(wanted, await self._trees(objects, key, wanted), strict=True))
+            known = dict(zip(wanted, await self._trees(read, wanted), strict=True))
             below: dict[ObjectId, _Pair] = {}
             for pair in level:
                 if not self._look_into(pair, [known[oid] for oid in pair.beside], below):
@@ -203,18 +208,16 @@ class _Links:
         content = self.brought.contents.get(oid)
         return content is not None and is_plain_file(name, content)
 
-    async def _parent_trees(self, objects: Objects, key: ReplicaKey) -> list[ObjectId]:
+    async def _parent_trees(self, read: Read) -> list[ObjectId]:
         """Trees of the commits among the parents; a tag or a blob that a reference names has none here."""
-        parents = await objects.read(key, list(self.parents), bytes_max=LEVEL_BYTES_MAX)
+        parents = await read(list(self.parents), LEVEL_BYTES_MAX)
         commits = [raw.data for raw in parents if raw is not None and raw.info.kind is ObjectKind.COMMIT]
         return [ObjectId(found[1].decode()) for found in map(_COMMIT.match, commits) if found]
 
-    async def _trees(
-        self, objects: Objects, key: ReplicaKey, oids: Sequence[ObjectId]
-    ) -> list[dict[bytes, tuple[bytes, ObjectId]]]:
+    async def _trees(self, read: Read, oids: Sequence[ObjectId]) -> list[dict[bytes, tuple[bytes, ObjectId]]]:
         """Entries of trees of the replica; what they name is reached."""
         found = []
-        for raw in await objects.read(key, oids, bytes_max=LEVEL_BYTES_MAX):
+        for raw in await read(oids, LEVEL_BYTES_MAX):
             is_tree = raw is not None and raw.info.kind is ObjectKind.TREE
             rows = self._rows(raw.data) if raw is not None and is_tree else []
             entries = {name: (mode, ObjectId(oid.hex())) for mode, name, oid in rows}

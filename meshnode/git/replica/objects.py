@@ -23,7 +23,7 @@ from meshnode.git.replica.pack_writer import empty_pack, write_pack
 from meshnode.git.replica.quarantine import open_quarantine, quarantine_environment
 from meshnode.git.replica.receive import GitReceive, check_whole
 from meshnode.git.replica.replica_files import ReplicaFiles
-from meshnode.git.replica.small_push import GitSmallPush, NamedTips, Surroundings, held_of
+from meshnode.git.replica.small_push import GitSmallPush, NamedTips, NoSurroundings, ReplicaSurroundings, held_of
 from meshnode.ports import Objects, PackIngest, PackReceive, SmallPush, WholePack
 
 ANCESTRY_MS: Final = 60_000
@@ -98,13 +98,19 @@ class GitPackStore:
         state = await self._replicas.load(key)
         if self._objects is None or state is None:
             return None
-        around = Surroundings(key, self._replicas, self._objects)
+        around = ReplicaSurroundings(key, self._replicas, self._objects)
         if not data or data == empty_pack(state.object_format):
             return await NamedTips.read(around, tips, commits)
         push = await GitSmallPush.read(around, data, state.object_format, tips, commits)
         if push is not None:
             self._small[key, round_id] = push
         return push
+
+    async def read_first(
+        self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()
+    ) -> SmallPush | None:
+        """Take a new repository's pack in without git; None where git has to look at it. Raises InvalidRequest."""
+        return await GitSmallPush.read(NoSurroundings(), data, object_format, tips, commits)
 
     def release_small(self, key: ReplicaKey, round_id: RoundId) -> None:
         """Forget a small push. Idempotent."""

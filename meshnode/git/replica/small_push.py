@@ -9,9 +9,9 @@ refuse, and no refusal is made here.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import MeshError
@@ -30,13 +30,46 @@ two."""
 _PARENTS: Final = re.compile(rb"tree [0-9a-f]+\n((?:parent [0-9a-f]+\n)*)")
 
 
+class Surroundings(Protocol):
+    """What a push may lean on, as its checks see it."""
+
+    async def references(self) -> frozenset[str] | None:
+        """The ids that references hold; None where they are not settled."""
+        ...
+
+    async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
+        """Objects, None for those that are not there. Raises MeshError."""
+        ...
+
+
 @dataclass(frozen=True, slots=True)
-class Surroundings:
-    """The replica that a push comes to, as its checks see it."""
+class ReplicaSurroundings:
+    """The replica that a push comes to."""
 
     key: ReplicaKey
     replicas: ReplicaFiles
     objects: Objects
+
+    async def references(self) -> frozenset[str] | None:
+        """The ids that its references hold."""
+        return await self.replicas.reference_ids(self.key)
+
+    async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
+        """Some of its objects."""
+        return await self.objects.read(self.key, oids, bytes_max=bytes_max)
+
+
+class NoSurroundings:
+    """What the first push of a repository comes to."""
+
+    async def references(self) -> frozenset[str]:
+        """None at all."""
+        return frozenset()
+
+    async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
+        """Nothing is there."""
+        del bytes_max
+        return [None] * len(oids)
 
 
 class GitSmallPush:
@@ -73,7 +106,7 @@ class GitSmallPush:
 
     async def stands_firm(self) -> bool:
         """Whether references still lead to what the push leaves out."""
-        references = await self._around.replicas.reference_ids(self._around.key)
+        references = await self._around.references()
         if references is None:
             return False
         return all(oid in references for oid in self._footing) or await self._find_footing()
@@ -103,11 +136,10 @@ class GitSmallPush:
         return [] if links is None else [ObjectId(word.decode()) for word in links[1].split()[1::2]]
 
     async def _find_footing(self) -> bool:
-        references = await self._around.replicas.reference_ids(self._around.key)
+        references = await self._around.references()
         if references is None:
             return False
-        around = self._around
-        footing = await find_footing_of(around.objects, around.key, self._brought, self._tips, references)
+        footing = await find_footing_of(self._around.read, self._brought, self._tips, references)
         self._footing = footing or frozenset()
         return footing is not None
 
@@ -131,7 +163,7 @@ class NamedTips:
         if not await push.stands_firm():
             return None
         try:
-            found = await around.objects.read(around.key, sorted(commits), bytes_max=CONTENT_BYTES_MAX)
+            found = await around.read(sorted(commits), CONTENT_BYTES_MAX)
         except MeshError:
             return None
         return push if all(raw is not None and raw.info.kind is ObjectKind.COMMIT for raw in found) else None
@@ -140,7 +172,7 @@ class NamedTips:
         """Whether references name all of it now."""
         if not self._tips:
             return True
-        references = await self._around.replicas.reference_ids(self._around.key)
+        references = await self._around.references()
         return references is not None and references.issuperset(self._tips)
 
 
@@ -150,7 +182,7 @@ async def _complete(around: Surroundings, pack: SmallPack) -> bool:
     if not wanted:
         return pack.resolve({})
     try:
-        found = await around.objects.read(around.key, wanted, bytes_max=CONTENT_BYTES_MAX)
+        found = await around.read(wanted, CONTENT_BYTES_MAX)
     except MeshError:  # too large, damaged, no answer: git says what it is
         return False
     return pack.resolve({raw.info.oid: (raw.info.kind.value, raw.data) for raw in found if raw is not None})

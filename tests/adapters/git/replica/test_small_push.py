@@ -16,6 +16,7 @@ from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.replica.store import open_stores
 from meshnode.git.replica.stores import Stores
 from meshnode.ports import SmallPush
+from tests.adapters.git.sample import git
 from tests.chaos.packs import GitObject, make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import KEY, MAIN, Writes
 
@@ -124,3 +125,32 @@ async def test_a_write_without_objects_falls_with_the_reference_it_stands_on(rep
     assert push is not None
     await replica.write(WriteKind.UPDATE, {SIDE: ObjectId(other.oid)}, [other])
     assert not await push.stands_firm()
+
+
+async def test_a_first_push_needs_no_git_where_it_brings_all_that_it_leads_to(tmp_path: Path) -> None:
+    stores, tip = open_stores(tmp_path, GitCommands()), ObjectId(FIRST.oid)
+
+    async def read(*objects: GitObject) -> SmallPush | None:
+        return await stores.packs.read_first(make_pack(objects), "sha1", [tip], commits=[tip])
+
+    brought = [FIRST, ROOT, FILES["d"], make_file(b"a"), make_file(b"b"), MODULES]
+    for lacking in brought:
+        assert await read(*(one for one in brought if one != lacking)) is None
+    assert await read(*brought, make_commit(None, "hidden", ROOT)) is None
+    child = ObjectId((second := make_commit(FIRST.oid, "second", ROOT)).oid)
+    assert await stores.packs.read_first(make_pack([second, *brought[1:]]), "sha1", [child]) is None, "no parent"
+    assert await stores.packs.read_first(b"", "sha1", [tip]) is None
+
+
+async def test_a_replica_that_is_made_of_a_first_push_in_memory_is_whole_for_git(tmp_path: Path) -> None:
+    stores, file = open_stores(tmp_path, GitCommands()), make_file(b"a")
+    root = make_tree({"a": file})
+    tip = ObjectId((first := make_commit(None, "first", root)).oid)
+    push = await stores.packs.read_first(make_pack([first, root, file]), "sha1", [tip], commits=[tip])
+    assert push is not None
+    round_ = replace(Writes().draft(WriteKind.CREATE, {HEAD: symbolic(MAIN), MAIN: tip}), has_pack=True)
+    await stores.packs.take_whole(KEY, round_.round_id, "sha1", stores.packs.join([push], "sha1"))
+    await stores.store.prepare(round_)
+    await stores.store.apply(round_)
+    assert await stores.reader.fsck(KEY) == []
+    assert git("show", "HEAD:a", path=Layout(tmp_path).repository(KEY)) == b"a"
