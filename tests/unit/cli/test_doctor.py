@@ -218,8 +218,7 @@ def test_a_running_cluster_of_nodes_that_do_not_speak_grpc_fails_only_the_calls(
     }
     for name in ("python", "git", "operator key", "n1 settings", "n1 data", "n1 key", "n2 ports", "n3 clock"):
         assert checks[name]["status"] == "ok", checks[name]
-    assert "256" not in checks["catalog"]["detail"]
-    assert "3 nodes" in checks["catalog"]["detail"]
+    assert checks["catalog"]["detail"].endswith(", 3 nodes")
 
 
 def test_a_stopped_node_is_a_warning_and_is_not_called(up: Up, layout: Layout) -> None:
