@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 
 import pytest
@@ -14,7 +15,7 @@ from meshnode.core import keys
 from meshnode.core.nodes import NodeState
 from meshnode.core.partition import encode_partition
 from meshnode.core.record import encode_record
-from meshnode.ports import Put
+from meshnode.ports import Put, Trouble
 from tests.sim.memory_cluster import SETTINGS, MemoryCluster
 from tests.sim.test_cluster import NAME, A, play
 
@@ -73,6 +74,62 @@ def test_a_record_that_cannot_be_read_keeps_no_other_from_the_sweep() -> None:
         await cluster.clock.sleep(1_000)  # nobody tells it any more what it missed
         cluster.links.mend_all()
         await cluster.wait_until_consistent(NAME, within_ms=SETTINGS.repair_sweep_ms * 2)
+
+    play(story)
+
+
+def test_a_file_that_is_gone_is_named_in_time_though_the_catalog_hangs() -> None:
+    """The look for it came behind a read of the record, and each look that had waited was followed by ten seconds of rest."""
+
+    async def story(cluster: MemoryCluster) -> None:
+        answers = asyncio.Event()
+        answers.set()
+
+        async def hang(call: CatalogCall) -> None:
+            if any(key.startswith(keys.RECORDS) for key in call.keys):
+                await answers.wait()
+
+        await cluster.create("n1", NAME)
+        cluster.hooks[N3] = hang
+        await cluster.crash("n3")
+        engine = await cluster.restart("n3")
+        key = (await cluster.wait_until_consistent(NAME)).key
+        await cluster.clock.sleep(10_000)
+        answers.clear()
+        cluster.nodes[N3].disk.replicas[key].absent.append("HEAD is missing")
+        await cluster.clock.sleep(ScrubSettings().quick_interval_ms + 1_000)
+        trouble = engine.activity.trouble_of(key, Trouble.DAMAGED)
+        assert trouble is not None
+        assert (trouble.reason, trouble.is_serving) == ("HEAD is missing", True)
+        answers.set()
+        await cluster.clock.sleep(10_000)
+        await cluster.wait_until_consistent(NAME)
+        assert (cluster.nodes[N3].disk.replicas[key].absent, engine.activity.trouble_of(key, Trouble.DAMAGED)) == (
+            [],
+            None,
+        )
+
+    play(story)
+
+
+def test_a_catalog_that_is_slow_puts_the_quick_scrub_of_few_replicas_off_by_one_interval_at_most() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        looks: list[str] = []
+
+        async def slow(call: CatalogCall) -> None:
+            if call.moment is Moment.BEFORE and (read := [key for key in call.keys if key.startswith(keys.RECORDS)]):
+                looks.extend(read)
+                await cluster.clock.sleep(200)
+
+        for number in range(30):
+            await cluster.create("n1", f"demo/{number}")
+        cluster.hooks[N3] = slow
+        await cluster.crash("n3")
+        await cluster.restart("n3")
+        await cluster.clock.sleep(60_000)
+        looks.clear()
+        await cluster.clock.sleep(2 * ScrubSettings().quick_interval_ms)
+        assert len(set(looks)) == 30
 
     play(story)
 

@@ -29,12 +29,13 @@ from meshnode.config import ScrubSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.core.scrub import SOUND, Finding, Verdict, in_turn, judge_files, real_problems
 from meshnode.engine.ground.activity import NodeActivity
-from meshnode.engine.ground.intervals import LOOK_MS, elapse, rest, rest_factor
+from meshnode.engine.ground.intervals import LOOK_MS, elapse, rest, rest_factor, rest_ms_max
 from meshnode.engine.ground.queued_semaphore import QueuedSemaphore
 from meshnode.engine.ground.records import RecordAt, Records
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.damage import DamagedReplicas
 from meshnode.engine.replica.looks import look_quickly
+from meshnode.engine.replica.lost_files import AGAIN_MS, LostFiles
 from meshnode.engine.replica.repairer import SETTLE_MS
 from meshnode.engine.replica.replicas import Replicas
 from meshnode.ports import ScrubReport, Trouble
@@ -50,8 +51,6 @@ QUEUE_MAX: Final = WAITING_MAX + 2
 RETRY_AFTER_MS: Final = 10_000
 TAKE_OUT_MS: Final = 10_000
 """How long a scrub keeps its place for what it found damaged to be set aside: a full disk may take days."""
-AGAIN_MS: Final = 1_000
-"""Time between two looks for files that are missing: somebody's git may be about to put them there."""
 PARENTS_FAULT: Final = "objects are missing that it shares with the repository it was forked from, which is damaged"
 REST_FACTOR: Final = 10
 """Looks at one replica that nobody asked for take a tenth of the time at most."""
@@ -96,6 +95,7 @@ class Scrubber:
         self._supervisor = site.supervisor
         self._settings = settings
         self._meter = site.meter
+        self._lost_files = LostFiles(site=site, replicas=replicas, damaged=damaged, settings=settings)
         self._places = QueuedSemaphore(places=lambda: settings.slots, queue_max=lambda: QUEUE_MAX, limit="scrub.slots")
         self._running: dict[ReplicaKey, asyncio.Task[ScrubReport]] = {}
         self._rests_until_ms: dict[ReplicaKey, int] = {}
@@ -105,6 +105,7 @@ class Scrubber:
         """Begin to look in the background, when and where the settings want it."""
         self._supervisor.keep("scrub-quick", self._look_forever)
         self._supervisor.keep("scrub-deep", self._read_forever)
+        self._lost_files.start()
 
     async def scrub(self, key: ReplicaKey) -> ScrubReport:
         """Read everything of this node's replica now. See `ports.Scrubs`."""
@@ -164,7 +165,8 @@ class Scrubber:
                     is_in_use = self._activity.trouble_of(key, Trouble.DAMAGED) is not None
                     since_ms = self._clock.monotonic_ms()
                     await self._scrub_quietly(key, is_deep=is_in_use and self._may_look(key))
-                    await rest(self._clock, rest_factor(QUICK_REST_FACTOR, len(keys)), since_ms=since_ms)
+                    factor, most_ms = rest_factor(QUICK_REST_FACTOR, len(keys)), rest_ms_max(interval_ms(), len(keys))
+                    await rest(self._clock, factor, since_ms=since_ms, most_ms=most_ms)
             except MeshError as error:
                 log.warning("scrub_ended_early", extra={"error": str(error)})
             await elapse(self._clock, interval_ms, since_ms=began_ms)
