@@ -133,6 +133,13 @@ class Revisions(Protocol):
         """Ask for what `resolve` will be asked, without waiting, where that can be told without a snapshot."""
         ...
 
+    def branch_tip(self, snapshot: RefsSnapshot, revision: str) -> ObjectId | None:
+        """The commit of the branch that `revision` is the name of; None where it is anything else. No object is looked at.
+
+        Raises InvalidRequest: it is malformed.
+        """
+        ...
+
     async def resolve(
         self,
         key: ReplicaKey,

@@ -18,6 +18,7 @@ from typing import Final
 from meshnode.base.errors import Corrupt, InvalidRequest, NotFound
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, symbolic_target
 from meshnode.base.paths import name_in
+from meshnode.core.default_branch import BRANCHES
 from meshnode.core.refs import find_names
 from meshnode.core.round import ReplicaKey
 from meshnode.ports import NOTHING_AHEAD, Ahead, BegunLookUp, ObjectInfo, ObjectKind, Objects, RefsSnapshot, TreeAhead
@@ -48,6 +49,15 @@ class GitRevisions:
             return None
         names, in_tree = _asked(base + suffix, kind, ahead, has_path=":" in suffix)
         return self._objects.begin(key, names, ahead=in_tree)
+
+    def branch_tip(self, snapshot: RefsSnapshot, revision: str) -> ObjectId | None:
+        """The commit of a branch, by the snapshot alone."""
+        base, suffix = _split(revision)
+        found = [] if suffix or _WHOLE.match(base) else find_names(snapshot.refs, base)
+        if len(found) != 1 or not found[0].startswith(BRANCHES):
+            return None
+        value = snapshot.refs[found[0]]
+        return ObjectId(value) if symbolic_target(value) is None else None
 
     async def resolve(
         self,

@@ -91,7 +91,8 @@ def answer(stores: ObjectStores, question: Question) -> Any:
 
 def _tree_of(repository: pygit2.Repository, commit: str) -> str:
     found = repository[commit]
-    assert isinstance(found, pygit2.Commit)
+    if not isinstance(found, pygit2.Commit):
+        raise AskGit
     return str(found.tree_id)
 
 

@@ -15,8 +15,8 @@ from typing import Final, NamedTuple
 
 from google.protobuf.message import Message
 
-from meshnode.base.errors import Corrupt, InvalidRequest, NotFound
-from meshnode.base.ids import NodeId, RepositoryId, parse_repository_name
+from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, NotFound
+from meshnode.base.ids import NodeId, ObjectId, RepositoryId, parse_repository_name
 from meshnode.base.iterators import closing
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey
@@ -110,6 +110,23 @@ class ObjectRead:
         if self.begun is not None:
             await self.begun.finish()
         return await self.source.revisions.resolve(self.key, self.view.snapshot, revision, kind, ahead=ahead)
+
+    @asynccontextmanager
+    async def commits(self, *revisions: str) -> AsyncIterator[list[ObjectId]]:
+        """The commits that revisions name, for work that reads them itself. Raises as `resolve`.
+
+        Git is asked about a branch only where that work fails: it may have for want of the branch's commit.
+        """
+        tips = [self.source.revisions.branch_tip(self.view.snapshot, revision) for revision in revisions]
+        oids = [
+            tip or (await self.resolve(one, ObjectKind.COMMIT)).oid for tip, one in zip(tips, revisions, strict=True)
+        ]
+        try:
+            yield oids
+        except MeshError:
+            for revision in revisions:
+                await self.resolve(revision, ObjectKind.COMMIT)
+            raise
 
     async def cached(self, question: Hashable, make: Callable[[], Awaitable[Message | bytes]]) -> bytes:
         """The answer to a question that names objects by id only, from memory where it was asked before."""

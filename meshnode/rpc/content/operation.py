@@ -168,9 +168,10 @@ class OperationServicer:
     async def _preview_merge(self, request: operation_pb2.PreviewMergeRequest, _: Call) -> Answer:
         favour = favour_of(request.favour)
         first = First(request.target_revision, ObjectKind.COMMIT)
-        async with self._object_reads.open(request.repository, request.consistency, first=first) as read:
-            target = (await read.resolve(request.target_revision, ObjectKind.COMMIT)).oid
-            oid = (await read.resolve(request.revision, ObjectKind.COMMIT)).oid
+        async with (
+            self._object_reads.open(request.repository, request.consistency, first=first) as read,
+            read.commits(request.target_revision, request.revision) as (target, oid),
+        ):
             question = ("OperationService.PreviewMerge", target, oid, favour, request.allow_unrelated)
 
             async def preview() -> operation_pb2.PreviewMergeResponse:

@@ -5,23 +5,24 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from meshnode.base.errors import MeshError, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import ObjectId
 from meshnode.base.iterators import closing
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.read.revisions import GitRevisions
-from meshnode.ports import ObjectKind
+from meshnode.ports import Consistency, ObjectKind
 from meshnode.rpc.content.answer_cache import AnswerCache
-from meshnode.rpc.content.object_reads import KEPT_BYTES_MAX, First, ObjectReads
+from meshnode.rpc.content.object_reads import KEPT_BYTES_MAX, First, ObjectRead, ObjectReads
 from meshnode.v1 import common_pb2
 from tests.adapters.git.processes import children, note_known_children
-from tests.adapters.git.sample import build_repository, git
+from tests.adapters.git.sample import build_repository, git, read_snapshot
 from tests.unit.rpc.fakes import FakeReads
 from tests.unit.wire.samples import KEY, N1
 
@@ -155,3 +156,27 @@ async def test_answer_that_was_left_or_failed_is_not_kept(tmp_path: Path) -> Non
         assert read.known("question") is None
         assert left.is_closed
         assert failing.is_closed
+
+
+async def test_commits_of_branches_are_told_without_git_and_all_else_as_git_does(tmp_path: Path) -> None:
+    async with opened(tmp_path) as place:
+        git("tag", "-a", "-m", "noted", "noted", "main~1", path=place.path)
+        git("branch", place.id_of("main~2"), "main", path=place.path)
+        snapshot = read_snapshot(place.path)
+        read = ObjectRead(place.reads, replace(await place.view.view(NAME, Consistency()), snapshot=snapshot))
+        async with read.commits("main", "refs/heads/main") as found:
+            assert found == [place.id_of("main")] * 2
+        assert place.pool.memory(KEY)(ObjectId(place.id_of("main"))) is None
+        async with read.commits("", "noted", "main~1", place.id_of("main~2")) as found:
+            assert found == [place.id_of(name) for name in ("main", "main~1", "main~1", "main~2")]
+
+
+async def test_work_that_fails_for_want_of_a_branchs_commit_has_met_damage(tmp_path: Path) -> None:
+    async with opened(tmp_path) as place:
+        snapshot = read_snapshot(place.path)
+        snapshot = replace(snapshot, refs={**snapshot.refs, "refs/heads/lost": "e" * 40})
+        read = ObjectRead(place.reads, replace(await place.view.view(NAME, Consistency()), snapshot=snapshot))
+        for branch, error in (("main", InvalidRequest), ("lost", Corrupt)):
+            with pytest.raises(error):
+                async with read.commits("main", branch):
+                    raise InvalidRequest("git refused to find merge bases")
