@@ -9,15 +9,26 @@ from typing import cast
 import pytest
 
 from meshnode.base.errors import RepositoryNotFound
-from meshnode.base.ids import HEAD, RefName, RepositoryName
+from meshnode.base.ids import HEAD, NodeId, RefName, RepositoryName
 from meshnode.base.iterators import closing
+from meshnode.core.formats import LEVEL_FIRST, LEVEL_NEWEST
 from meshnode.core.round import WriteKind
-from meshnode.ports import GitService, ImportSource, RemoteTransport
+from meshnode.ports import (
+    GitService,
+    ImportSource,
+    RemoteTransport,
+    Replication,
+    StageMessage,
+    StageOpen,
+    StagePrepare,
+    Vote,
+)
 from tests.sim.memory_cluster import MAIN, MemoryCluster
 from tests.sim.pushes import Command, in_pieces, push, push_bytes, request
 from tests.sim.test_cluster import NAME, A, B, play
 from tests.sim.test_handed_pushes import Leaders
 from tests.sim.test_pushes import TOPIC, leftovers
+from tests.sim.virtual_time import run_virtual
 
 TAG = "refs/tags/v1"
 
@@ -39,6 +50,46 @@ def test_the_first_references_and_their_repository_are_one_write() -> None:
         assert (round_.kind, {edit.name for edit in round_.edits}) == (WriteKind.CREATE, {HEAD, TOPIC})
 
     play(story)
+
+
+class Listening:
+    """A participant, and the kinds of messages that came to it."""
+
+    def __init__(self, participant: Replication) -> None:
+        self._participant = participant
+        self.kinds: list[type] = []
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._participant, name)
+
+    async def prepare(self, opening: StageOpen, messages: AsyncIterator[StageMessage]) -> Vote:
+        async def noted() -> AsyncIterator[StageMessage]:
+            async for message in messages:
+                self.kinds.append(type(message))
+                yield message
+
+        return await self._participant.prepare(opening, noted())
+
+
+@pytest.mark.parametrize(("level", "is_whole"), [(LEVEL_NEWEST, True), (LEVEL_FIRST, False)])
+def test_a_small_first_push_is_one_message_where_every_node_takes_such(level: int, *, is_whole: bool) -> None:
+    async def story() -> None:
+        cluster = MemoryCluster(["n1", "n2", "n3"], format_level=level)
+        if not is_whole:
+            cluster.first_release.add(NodeId("n3"))
+        await cluster.start()
+        try:
+            cluster.replications.update({node: Listening(one) for node, one in cluster.replications.items()})
+            assert f"ok {MAIN}" in await push(cluster, "n1", NAME, [(MAIN, "", A)], may_create=True)
+            heard = [one.kinds for one in cluster.replications.values() if one.kinds]
+            assert [kinds == [StagePrepare] for kinds in heard] == [is_whole] * 2
+            key = (await cluster.wait_until_consistent(NAME)).key
+            assert all(A in node.disk.replicas[key].objects for node in cluster.nodes.values())
+            assert leftovers(cluster) == []
+        finally:
+            await cluster.stop()
+
+    run_virtual(story())
 
 
 def test_a_first_push_of_tags_leaves_the_default_branch_to_the_first_one_with_branches() -> None:
