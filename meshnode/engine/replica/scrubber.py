@@ -165,8 +165,10 @@ class Scrubber:
                     is_in_use = self._activity.trouble_of(key, Trouble.DAMAGED) is not None
                     since_ms = self._clock.monotonic_ms()
                     await self._scrub_quietly(key, is_deep=is_in_use and self._may_look(key))
-                    factor, most_ms = rest_factor(QUICK_REST_FACTOR, len(keys)), rest_ms_max(interval_ms(), len(keys))
-                    await rest(self._clock, factor, since_ms=since_ms, most_ms=most_ms)
+                    most_ms = rest_ms_max(self._settings.quick_interval_ms, len(keys))
+                    await rest(
+                        self._clock, rest_factor(QUICK_REST_FACTOR, len(keys)), since_ms=since_ms, most_ms=most_ms
+                    )
             except MeshError as error:
                 log.warning("scrub_ended_early", extra={"error": str(error)})
             await elapse(self._clock, interval_ms, since_ms=began_ms)
