@@ -49,3 +49,9 @@ def test_a_node_that_was_killed_before_cannot_tell_until_it_has_started_again() 
     assert story(killed, fault(Kind.ABSENT_FILE, "n1", 10, 40), named={25: {"n1"}}) == [(True, 5)]
     assert story(killed, fault(Kind.ABSENT_FILE, "n2", 10, 40), named={25: {"n2"}}) == [(True, 10)]
     assert story(killed, fault(Kind.AWAY, "n1", 10, 24), named={17: {"n1"}}) == [(True, 2)], "n2 could tell from 15 on"
+
+
+def test_a_node_that_holds_no_replica_need_not_be_named() -> None:
+    faults = [fault(Kind.AWAY, "n2", 10, 24), fault(Kind.AWAY, "n3", 30, 44)]
+    history = History(faults=faults, replicas={"chaos/one": ["n1", "n3", "n4"]})
+    assert [(one.fault.victims, one.is_late) for one in judge_naming(history, 100)] == [(["n3"], True)]

@@ -59,10 +59,11 @@ class Naming:
 
 
 def judge_naming(history: History, until: float) -> list[Naming]:
-    """How long each watched fault's victim went unnamed."""
+    """How long each watched fault's victim went unnamed; of a node that holds no replica there is nothing to tell."""
     found = []
+    holders = {node for nodes in history.replicas.values() for node in nodes}
     for fault in history.faults:
-        if fault.kind in WATCHED and fault.victims:
+        if fault.kind in WATCHED and fault.victims and (not holders or fault.victims[0] in holders):
             ended = min(fault.ended_at, until)
             moments = [fault.begun_at, *(one.at for one in history.named if fault.begun_at < one.at < ended)]
             named_at = next((at for at in moments if fault.victims[0] in history.named_at(at)), None)
