@@ -28,6 +28,18 @@ FIRST_MESSAGE_MS: Final = 300
 """How long a refused stream's first message is waited for; it is sent together with the headers."""
 
 
+class ClientGone(Exception):
+    """gRPC takes nothing more for the caller. It cancels the call too, but a write that is under way hears of it first."""
+
+
+async def _sent(sending: Awaitable[None]) -> None:
+    """Raises ClientGone."""
+    try:
+        await sending
+    except grpc.aio.InternalError as error:
+        raise ClientGone from error
+
+
 class CallMessages:
     """What was read and written of one call."""
 
@@ -64,7 +76,7 @@ class CallMessages:
         async with self._sending:
             if not self._is_rest_wanted and self.response.count == 0:
                 self._is_rest_wanted = True
-                await self._context.send_initial_metadata(((CONTINUE_KEY, "1"),))
+                await _sent(self._context.send_initial_metadata(((CONTINUE_KEY, "1"),)))
 
     async def answer(self, answers: AsyncIterator[Answer] | Awaitable[Answer]) -> None:
         """Send what the servicer gives, one message after the other, as fast as the client takes them."""
@@ -124,7 +136,7 @@ class CallMessages:
 
     async def _write(self, answer: Answer) -> None:
         async with self._sending:
-            await self._context.write(self.note_answer(answer))
+            await _sent(self._context.write(self.note_answer(answer)))
 
 
 def serialise(answer: Answer) -> bytes:

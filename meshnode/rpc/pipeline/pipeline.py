@@ -35,7 +35,7 @@ from meshnode.ports import Clock, Entropy
 from meshnode.rpc.pipeline.admission import Admission, check_role
 from meshnode.rpc.pipeline.call import Call, Handler, actor_and_forwarding, peer_of, request_id_of, subjects_of
 from meshnode.rpc.pipeline.call_audit import AuditedCall, CallAudit, note_refused
-from meshnode.rpc.pipeline.call_messages import CallMessages, Context
+from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone, Context
 from meshnode.rpc.pipeline.key_search import KeySearch
 from meshnode.rpc.pipeline.method import Kind, Method
 from meshnode.rpc.pipeline.observer import Observer, Served
@@ -270,6 +270,8 @@ class _Exchange:
                 with taking_notes() as self._notes:
                     result = await work
                 status = OK
+            except ClientGone:
+                pass  # as `status` says
             except MeshError as error:
                 status = status_of(error)
                 if status.code is grpc.StatusCode.INTERNAL:

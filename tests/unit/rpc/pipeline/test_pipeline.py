@@ -9,7 +9,7 @@ from google.protobuf.descriptor import FieldDescriptor
 
 from meshnode.auth import registry
 from meshnode.auth.answers import CallFailed
-from meshnode.auth.tokens import TokenSigner
+from meshnode.auth.tokens import MessageTrace, TokenSigner
 from meshnode.base.errors import (
     Corrupt,
     DeadlineExceeded,
@@ -23,6 +23,7 @@ from meshnode.base.errors import (
 )
 from meshnode.config import AuthSettings
 from meshnode.core.applications import Role
+from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone
 from meshnode.rpc.pipeline.introspection import health_methods
 from meshnode.rpc.pipeline.method import CallerRole, Kind, methods_of
 from meshnode.rpc.pipeline.server import SERVICES
@@ -336,6 +337,24 @@ async def test_client_that_goes_away_in_the_middle_of_a_stream_leaves_nothing_be
         await asyncio.wait_for(site.transport.ended.wait(), 5)
         await _until(lambda: site.admission.running == 0)
     assert asyncio.all_tasks() == before
+
+
+async def test_write_that_meets_a_client_who_has_just_gone_is_no_defect(caplog: pytest.LogCaptureFixture) -> None:
+    class Gone:
+        async def write(self, _: object) -> None:
+            raise grpc.aio.InternalError("Failed execute_batch")
+
+        send_initial_metadata = write
+
+    method = next(method for method in METHODS if method.path.endswith("/FetchObjects"))
+    for send in (CallMessages.want_rest, lambda messages: messages.answer(_once(b"pack"))):
+        with pytest.raises(ClientGone):
+            await send(CallMessages(method, Gone(), MessageTrace()))
+    async with Site(writes=FakeWrites(error=ClientGone())).calling("writer") as caller:
+        with pytest.raises(CallFailed) as failed:
+            await caller.call("RefService/SetDefaultBranch", SET_BRANCH, ref_pb2.SetDefaultBranchResponse)
+    assert failed.value.code is grpc.StatusCode.CANCELLED
+    assert "rpc_failed_unexpectedly" not in caplog.text
 
 
 async def test_stream_is_answered_while_it_is_sent_and_the_trailer_binds_both_ends() -> None:
