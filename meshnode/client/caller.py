@@ -236,8 +236,9 @@ class _Upload:
         return self.kept[0] if self.kept else None
 
     async def aclose(self) -> None:
-        """Close what the messages come from."""
-        await close(self._rest)
+        """Close what the messages come from, unless a sender that was cancelled is still at that."""
+        if not getattr(self._rest, "ag_running", False):
+            await close(self._rest)
 
     async def send(self) -> AsyncIterator[bytes]:
         """All messages, for one attempt."""

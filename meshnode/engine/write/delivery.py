@@ -111,9 +111,10 @@ class Delivery:
     ) -> WriteResult | None:
         """Take the objects in, check that the new values of `edits` are whole, and write what `make_draft` says.
 
-        `shared`: where the write may wait for others, if it is small; one that creates its repository then goes whole, and alone. `edits` and `deleted` then name every reference that it may
-        change, and `make_draft` may be called again. `shallow`: commits at which the sender's history ends. `leave_out` None: one value that is
-        not whole refuses the write. None where the draft found nothing to do.
+        `shared`: where the write may wait for others, if it is small; one that creates its repository goes whole, and alone.
+        `edits` and `deleted` then name every reference that it may change, and `make_draft` may be called again. `shallow`:
+        commits at which the sender's history ends. `leave_out` None: one value that is not whole refuses the write. None where
+        the draft found nothing to do.
 
         Raises:
             PackRefused: as `PackIngest.write` and `finish`. InvalidRequest: as `PackIngest.check_connected`.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any, Self
 
@@ -126,3 +127,30 @@ async def test_what_works_behind_an_upload_stops_when_the_upload_fails(
     with pytest.raises(MeshError):
         await commit(held, Node(failure))
     assert ends == ["closed"]
+
+
+async def test_an_upload_that_is_cancelled_while_its_source_is_at_work_ends_as_cancelled() -> None:
+    is_at_work = asyncio.Event()
+
+    async def source() -> AsyncIterator[pb.CommitFilesRequest]:
+        yield messages()[0]
+        is_at_work.set()
+        await asyncio.Event().wait()
+
+    class Leaving(Node):
+        """Is left before its sender has ended."""
+
+        async def __aiter__(self) -> AsyncIterator[bytes]:
+            await anext(self.messages)
+            self.sender = asyncio.ensure_future(anext(self.messages))
+            await asyncio.Event().wait()
+            yield b""
+
+        async def __aexit__(self, *_: object) -> None:
+            self.sender.cancel()
+
+    upload = asyncio.ensure_future(commit(source(), node := Leaving()))
+    await is_at_work.wait()
+    upload.cancel()
+    await asyncio.wait([upload, node.sender])
+    assert upload.cancelled()
