@@ -275,6 +275,7 @@ def test_a_full_disk_refuses_operations_and_harms_nothing(fragile: Cluster, own:
             assert error.message == "no space left on device"
         with pytest.raises(Overloaded, match="no space left"):
             own.stream("OperationService/ApplyPatches", mailbox, pb.OperationResponse)
+        fragile.wait_quiet()  # what was refused is removed after its answer, and would make room again
         for place in places:
             with contextlib.suppress(OSError), (place / "balloon").open("wb", buffering=0) as balloon:
                 while balloon.write(bytes(4_096)):
