@@ -160,7 +160,7 @@ class _StallTimeout:
         self._timer.cancel()
 
     def _look(self) -> None:
-        pending = _pending_bytes(self._request.transport)
+        pending = pending_bytes(self._request.transport)
         self._looks_in_vain = 0 if pending < self._pending else self._looks_in_vain + 1
         self._pending = pending
         if self._looks_in_vain == _LOOKS:
@@ -169,12 +169,15 @@ class _StallTimeout:
             self._timer = self._loop.call_later(self._pause_s, self._look)
 
 
-def _pending_bytes(transport: asyncio.Transport | None) -> int:
-    """Bytes that were written and that the other side has not acknowledged."""
-    if transport is None or transport.is_closing():
+def pending_bytes(transport: asyncio.Transport | None) -> int:
+    """Bytes that were written and that the other side has not acknowledged; of a connection that is closing too."""
+    if transport is None:
         return 0
-    held = fcntl.ioctl(_socket_of(transport).fileno(), termios.TIOCOUTQ, bytes(4))
-    return transport.get_write_buffer_size() + int(struct.unpack("i", held)[0])
+    try:
+        held = fcntl.ioctl(transport.get_extra_info("socket").fileno(), termios.TIOCOUTQ, bytes(4))
+        return transport.get_write_buffer_size() + int(struct.unpack("i", held)[0])
+    except (AttributeError, OSError, ValueError):  # it is closed; each kind of transport says so in its own way
+        return 0
 
 
 def _socket_of(transport: asyncio.Transport) -> socket.socket:

@@ -29,7 +29,7 @@ from meshnode.http.bounds import HttpBounds
 from meshnode.http.git_requests import GitRequests
 from meshnode.http.identity import REALM, Gate, TokenVerifier, find_no_keys
 from meshnode.http.machine_pages import METHODS, MachinePages
-from meshnode.http.reply import ReplyWriter
+from meshnode.http.reply import ReplyWriter, pending_bytes
 from meshnode.http.status import Refused, answer_of
 from meshnode.ports import Activity, Transport
 from meshnode.telemetry.access import AccessLog
@@ -42,6 +42,8 @@ _HEADER_LINE_BYTES: Final = 8_190
 """Request line and each header; names are at most 255 bytes and tokens some hundred."""
 
 _HEADERS_MAX: Final = 64
+
+_LOOK_S: Final = 0.01
 
 _METHODS: Final = frozenset({"GET", "HEAD", "POST"})
 
@@ -140,15 +142,18 @@ class HttpServer:
         self._runner, self._site = runner, site
 
     async def stop(self, drain_ms: int) -> None:
-        """Stop accepting, wait at most `drain_ms` for requests in flight, cut the rest off, close. Idempotent."""
+        """Stop accepting, wait at most `drain_ms` for requests and answers in flight, cut the rest off, close. Idempotent."""
         runner, site = self._runner, self._site
         self._runner = self._site = None
         if runner is None or site is None:
             return
         self._is_stopping = True
         try:
+            ends_at = asyncio.get_running_loop().time() + drain_ms / 1_000
             await site.stop()
-            if not await self._is_idle_within(drain_ms):
+            if await self._is_idle_within(drain_ms):
+                await _until_taken(runner, ends_at)
+            else:
                 for task in self._tasks:
                     task.cancel()
                 await self._is_idle_within(self._bounds.close_ms)
@@ -227,3 +232,11 @@ class _OnlyOurErrors(logging.Filter):
 
 _CONNECTION_LOGGER: Final = logging.getLogger("meshnode.http.connection")
 _CONNECTION_LOGGER.addFilter(_OnlyOurErrors())
+
+
+async def _until_taken(runner: web.ServerRunner, ends_at: float) -> None:
+    """Wait until clients have what was answered: the end of a long answer is still in this process when its request is over."""
+    server, loop = runner.server, asyncio.get_running_loop()
+    assert server is not None
+    while loop.time() < ends_at and any(pending_bytes(one.transport) for one in server.connections):  # noqa: ASYNC110 - no event
+        await asyncio.sleep(_LOOK_S)

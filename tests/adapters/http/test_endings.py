@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
 from collections.abc import AsyncIterator
 from functools import partial
 
@@ -230,3 +231,27 @@ async def test_a_reader_that_is_given_up_alarms_nobody(caplog: pytest.LogCapture
         await until(lambda: server.requests_in_flight == 0)
     loud = [record for record in caplog.records if record.levelno >= logging.WARNING]
     assert [record.name for record in loud] == ["meshnode.access"]  # the request failed; that is all
+
+
+@pytest.mark.parametrize("version", ["1.1", "1.0"])
+async def test_a_stop_waits_until_the_end_of_an_answer_has_left(version: str) -> None:
+    async def answer(_: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        yield b"x" * 30_000 + b"the end"
+
+    loop = asyncio.get_running_loop()
+    transport = FakeTransport(answer)
+    async with serving(transport) as server:
+        with socket.socket() as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2_048)
+            client.setblocking(False)
+            await loop.sock_connect(client, ("127.0.0.1", server.port))
+            await loop.sock_sendall(client, post(FETCH, 0).replace("HTTP/1.1", f"HTTP/{version}").encode())
+            taken = await loop.sock_recv(client, 1)
+            await until(lambda: server.requests_in_flight == 0)
+            stopping = asyncio.create_task(server.stop(60_000))
+            done, _ = await asyncio.wait([stopping], timeout=0.05)
+            assert not done or version == "1.0", "only a connection that is closed has left all to the kernel"
+            while piece := await within(loop.sock_recv(client, 65_536)):
+                taken += piece
+            await within(stopping)
+    assert b"the end" in taken
