@@ -25,8 +25,8 @@ log = logging.getLogger("meshnode.engine")
 
 AGAIN_MS: Final = 1_000
 """Time between two looks for files that are missing: somebody's git may be about to put them there."""
-COUNT_MS: Final = 3_600_000
-"""Time until a node with very many replicas counts them again."""
+COUNT_MS: Final = 86_400_000
+"""Time until a node with very many replicas counts them again: that touches each of them."""
 
 
 @dataclass(kw_only=True)
