@@ -10,9 +10,9 @@ from typing import Final
 from meshnode.base.errors import MeshError
 from meshnode.cli.backup_status import backup_fact
 from meshnode.cli.checks import Check, Status
-from meshnode.cli.client import ask
+from meshnode.cli.client import ask, run_client
 from meshnode.cli.target import Target
-from meshnode.cli.unhealthy import CONDITIONS, METHOD
+from meshnode.cli.unhealthy import CONDITIONS, STILL_READING, read_unhealthy
 from meshnode.v1 import cluster_health_pb2, cluster_pb2
 
 CATCH_UP_S: Final = 5.0
@@ -55,12 +55,15 @@ def _check_nodes(nodes: Sequence[cluster_pb2.Node], stopped: Collection[str]) ->
             yield Check(name, status, "offline", f"start it, or `meshnode node remove {node.id}`")
 
 
-def _check_repositories(found: Sequence[cluster_health_pb2.UnhealthyRepository]) -> Check:
+def _check_repositories(page: cluster_health_pb2.ListUnhealthyRepositoriesResponse) -> Check:
+    found = page.repositories
+    if not found and not page.complete:
+        return Check("repositories", Status.WARN, f"not all are known: {STILL_READING}", "check again in a minute")
     if not found:
         return Check("repositories", Status.OK, "all can be read and written, and have their copies")
     counts = Counter(CONDITIONS.get(one.condition, "unwell") for one in found)
     named = ", ".join(one.name for one in found[:_NAMED_MAX]) + (" ..." if len(found) > _NAMED_MAX else "")
-    more = " or more" if len(found) == _PAGE else ""
+    more = " or more" if len(found) == _PAGE or not page.complete else ""
     detail = ", ".join(f"{count}{more} {condition}" for condition, count in counts.items())
     return Check("repositories", Status.FAIL, f"{detail}: {named}", "`meshnode repo list --unhealthy` says what to do")
 
@@ -77,15 +80,14 @@ def _check_backup(answer: cluster_pb2.GetStatusResponse) -> Check:
     return Check("backup", status, "; ".join(answer.backup.warnings), "nodes' logs say more at backup_ended")
 
 
-def _wait_for_copies(target: Target, catch_up_s: float) -> Sequence[cluster_health_pb2.UnhealthyRepository]:
+def _wait_for_copies(target: Target, catch_up_s: float) -> cluster_health_pb2.ListUnhealthyRepositoriesResponse:
     """Repositories that are not well; those that only catch up are waited for."""
     deadline_s = time.monotonic() + catch_up_s
     request = cluster_health_pb2.ListUnhealthyRepositoriesRequest(page_size=_PAGE)
     while True:
-        answer = ask(target, METHOD, request, cluster_health_pb2.ListUnhealthyRepositoriesResponse, timeout_ms=_CALL_MS)
-        is_settled = answer.complete and not any(_catches_up(one) for one in answer.repositories)
-        if is_settled or time.monotonic() >= deadline_s:
-            return answer.repositories
+        page = run_client(target, lambda client: read_unhealthy(client, target, request, timeout_ms=_CALL_MS))
+        if not any(_catches_up(one) for one in page.repositories) or time.monotonic() >= deadline_s:
+            return page
         time.sleep(_POLL_S)
 
 

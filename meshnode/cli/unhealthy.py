@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any, Final
 
 import click
 
-from meshnode.cli.client import ClusterClient, run_client
+from meshnode.cli.client import CALL_MS, ClusterClient, run_client
 from meshnode.cli.moves import print_warnings
 from meshnode.cli.output import print_json, print_table
 from meshnode.cli.target import Target
 from meshnode.v1 import cluster_health_pb2 as pb
 
 METHOD: Final = "/mesh.v1.ClusterService/ListUnhealthyRepositories"
+STILL_READING: Final = "every node that answers has just started and still reads the catalog"
 _PAGE: Final = 1_000
+_OTHERS_MS: Final = 2_000
+"""How long a node is waited for that might only know better than one which has answered."""
 CONDITIONS: Final = {
     pb.REPOSITORY_CONDITION_UNREADABLE: "unreadable",
     pb.REPOSITORY_CONDITION_READ_ONLY: "read-only",
@@ -28,13 +32,14 @@ def list_unhealthy(target: Target, prefix: str, *, is_json: bool) -> None:
 
     async def read(client: ClusterClient) -> tuple[list[pb.UnhealthyRepository], bool]:
         found: list[pb.UnhealthyRepository] = []
-        token = ""
+        token, is_complete = "", True
         while True:
             request = pb.ListUnhealthyRepositoriesRequest(page_size=_PAGE, page_token=token)
-            page = await client.call(METHOD, request, pb.ListUnhealthyRepositoriesResponse)
+            page = await read_unhealthy(client, target, request)
             found.extend(one for one in page.repositories if one.name.startswith(prefix))
+            is_complete &= page.complete
             if not page.next_page_token or page.next_page_token == token:
-                return found, page.complete
+                return found, is_complete
             token = page.next_page_token
 
     found, is_complete = run_client(target, read)
@@ -54,10 +59,25 @@ def list_unhealthy(target: Target, prefix: str, *, is_json: bool) -> None:
                 ]
                 for one in found
             ],
-            empty="all repositories are well",
+            empty="all repositories are well" if is_complete else "none so far",
         )
     if not is_complete:
-        print_warnings(["the node that answered has just started and still reads the catalog: there may be more"])
+        print_warnings([f"{STILL_READING}: there may be more"])
+
+
+async def read_unhealthy(
+    client: ClusterClient, target: Target, request: pb.ListUnhealthyRepositoriesRequest, *, timeout_ms: int = CALL_MS
+) -> pb.ListUnhealthyRepositoriesResponse:
+    """Read a page, from a node that knows all repositories if there is one. Raises as `ClusterClient.call`."""
+    kind = pb.ListUnhealthyRepositoriesResponse
+    page = await client.call(METHOD, request, kind, timeout_ms=timeout_ms)
+    if page.complete:
+        return page
+    asked = [client.call_node(one, METHOD, request, kind, timeout_ms=_OTHERS_MS) for one in target.endpoints[1:]]
+    for other in await asyncio.gather(*asked, return_exceptions=True):
+        if isinstance(other, kind) and other.complete:
+            return other
+    return page
 
 
 def describe_unhealthy(one: pb.UnhealthyRepository) -> dict[str, Any]:

@@ -41,10 +41,11 @@ LOST = pb.UnhealthyRepository(
 
 @dataclass
 class Scene:
-    """One node that says what a test wants, and the cluster's directory."""
+    """A node that says what a test wants, a second one, and the cluster's directory."""
 
     layout: Layout
     node: ScriptedNode
+    second: ScriptedNode
     target: Target
 
     def answer(self, *repositories: pb.UnhealthyRepository, page_size: int = 100) -> None:
@@ -76,14 +77,15 @@ class Scene:
 @pytest.fixture(scope="module")
 def served(tmp_path_factory: pytest.TempPathFactory, keys: KeyShelf) -> Iterator[Scene]:
     layout = Layout(tmp_path_factory.mktemp("health"))
-    keys.fill(layout, 1)
+    keys.fill(layout, 2)
     plan = plan_local_cluster(
-        layout, node_count=1, base_port=find_base_port(str(layout)), catalog_url=f"sqlite://{layout.sqlite_file}"
+        layout, node_count=2, base_port=find_base_port(str(layout)), catalog_url=f"sqlite://{layout.sqlite_file}"
     )
     cluster = make_cluster_files(layout, plan, None)
-    (entry,) = cluster.nodes
     operator = load_private_key(layout.operator_key)
-    node = ScriptedNode(entry.node, load_private_key(layout.key_file(entry.node)), address=entry.grpc)
+    nodes = [
+        ScriptedNode(one.node, load_private_key(layout.key_file(one.node)), address=one.grpc) for one in cluster.nodes
+    ]
     application = Application(application=OPERATOR, role=Role.ADMINISTRATOR, public_keys=(operator.public_pem,))
     target = Target(
         endpoints=local_endpoints(layout, cluster),
@@ -92,13 +94,14 @@ def served(tmp_path_factory: pytest.TempPathFactory, keys: KeyShelf) -> Iterator
         cluster_id=cluster.cluster_id,
         is_verbose=False,
     )
-    with ScriptedCluster([node], [application], cluster.cluster_id):
-        yield Scene(layout, node, target)
+    with ScriptedCluster(nodes, [application], cluster.cluster_id):
+        yield Scene(layout, *nodes, target)
 
 
 @pytest.fixture
 def scene(served: Scene) -> Scene:
     served.node.reset()
+    served.second.reset()
     served.answer()
     return served
 
@@ -138,6 +141,27 @@ def test_doctor_fails_for_each_repository_that_is_not_well_and_names_it(scene: S
     assert found.status is Status.FAIL
     assert found.detail == "1 unreadable: team/lost"
     assert "repo list --unhealthy" in found.advice
+
+
+def test_nobody_is_told_that_all_is_well_by_nodes_that_still_read_the_catalog(scene: Scene) -> None:
+    asked = []
+    scene.node.answers[METHOD] = lambda body: asked.append(body) or pb.ListUnhealthyRepositoriesResponse()
+    found = scene.checks()["repositories"]
+    assert (found.status, len(asked)) == (Status.WARN, 1)
+    assert "not all are known" in found.detail
+    shown = run_cli("repo", "list", "--unhealthy", "--data", scene.layout.data)
+    assert shown.stdout == "none so far\n"
+    assert "there may be more" in shown.stderr
+    scene.node.answers[METHOD] = lambda _: pb.ListUnhealthyRepositoriesResponse(repositories=[LOST])
+    assert scene.checks()["repositories"].detail == "1 or more unreadable: team/lost"
+
+
+def test_a_node_that_knows_all_repositories_is_asked_in_place_of_one_that_has_just_started(scene: Scene) -> None:
+    scene.node.answers[METHOD] = lambda _: pb.ListUnhealthyRepositoriesResponse()
+    scene.second.answers[METHOD] = lambda _: pb.ListUnhealthyRepositoriesResponse(repositories=[LOST], complete=True)
+    assert scene.checks()["repositories"].detail == "1 unreadable: team/lost"
+    shown = run_cli("repo", "list", "--unhealthy", "--data", scene.layout.data)
+    assert ("team/lost" in shown.stdout, shown.stderr) == (True, "")
 
 
 def test_copies_that_miss_the_last_writes_have_a_moment_to_catch_up(scene: Scene) -> None:
