@@ -28,8 +28,11 @@ FIRST_MESSAGE_MS: Final = 300
 """How long a refused stream's first message is waited for; it is sent together with the headers."""
 
 
-class ClientGone(Exception):
-    """gRPC takes nothing more for the caller. It cancels the call too, but a write that is under way hears of it first."""
+class ClientGone(InvalidRequest):
+    """gRPC takes nothing more for the caller. It cancels the call too, but a write that is under way hears of it first.
+
+    Whoever reads the request meets it too, and takes it for a request that broke off.
+    """
 
 
 async def _sent(sending: Awaitable[None]) -> None:
@@ -37,7 +40,7 @@ async def _sent(sending: Awaitable[None]) -> None:
     try:
         await sending
     except grpc.aio.InternalError as error:
-        raise ClientGone from error
+        raise ClientGone("the client went away") from error
 
 
 class CallMessages:

@@ -23,6 +23,7 @@ from meshnode.base.errors import (
 )
 from meshnode.config import AuthSettings
 from meshnode.core.applications import Role
+from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone
 from meshnode.rpc.pipeline.introspection import health_methods
 from meshnode.rpc.pipeline.method import CallerRole, Kind, methods_of
@@ -350,7 +351,10 @@ async def test_write_that_meets_a_client_who_has_just_gone_is_no_defect(caplog: 
     for send in (CallMessages.want_rest, lambda messages: messages.answer(_once(b"pack"))):
         with pytest.raises(ClientGone):
             await send(CallMessages(method, Gone(), MessageTrace()))
-    async with Site(writes=FakeWrites(error=ClientGone())).calling("writer") as caller:
+    reading = Supervisor().spawn("push", CallMessages(method, Gone(), MessageTrace()).want_rest())
+    await asyncio.wait({reading})
+    assert "task_failed" not in caplog.text
+    async with Site(writes=FakeWrites(error=ClientGone("the client went away"))).calling("writer") as caller:
         with pytest.raises(CallFailed) as failed:
             await caller.call("RefService/SetDefaultBranch", SET_BRANCH, ref_pb2.SetDefaultBranchResponse)
     assert failed.value.code is grpc.StatusCode.CANCELLED
