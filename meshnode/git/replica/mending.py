@@ -30,8 +30,9 @@ async def mend_replica(replicas: ReplicaFiles, state: ReplicaState) -> list[str]
     A pack that git cannot index stays without: it is damaged, and its objects are missed.
     """
     git_dir = replicas.layout.repository(state.key)
-    mended = [f"{name} was missing" for name in await on_disk(mend_skeleton, git_dir, state.object_format)]
-    packs = [path for path in await on_disk(lone_packs, git_dir) if path.suffix == ".pack"]
+    made, lone = await on_disk(lambda: (mend_skeleton(git_dir, state.object_format), lone_packs(git_dir)))
+    mended = [f"{name} was missing" for name in made]
+    packs = [path for path in lone if path.suffix == ".pack"]
     mended += [f"{pack.name} had no index" for pack in packs if await _index(replicas, git_dir, pack)]
     if mended:
         log.warning("replica_mended", extra={"repository": state.key.repository, "mended": mended})
