@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import field
 from typing import Protocol
 
-from meshnode.base.ids import BEGINNING, Generation, ObjectId, RefName, RefsDigest, RefValue, RepositoryName, RoundId
+from meshnode.base.ids import (
+    BEGINNING,
+    Generation,
+    ObjectId,
+    PartitionId,
+    RefName,
+    RefsDigest,
+    RefValue,
+    RepositoryName,
+    RoundId,
+)
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.accounts import ReplicaAccount
 from meshnode.core.round import ReplicaKey, Round
@@ -92,8 +102,8 @@ class ReplicaStore(Protocol):
         """
         ...
 
-    async def list_replicas(self) -> list[ReplicaKey]:
-        """Every replica directory, deleted ones that still hold objects for forks included."""
+    async def list_replicas(self, homes: Container[PartitionId] | None = None) -> list[ReplicaKey]:
+        """Every replica directory, or those of some homes; deleted ones that still hold objects for forks included."""
         ...
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:

@@ -75,6 +75,17 @@ async def test_a_created_repository_has_its_head_and_nothing_else(disk: Disk) ->
     assert await stores.store.list_replicas() == [KEY]
 
 
+async def test_replicas_are_listed_by_their_homes(disk: Disk) -> None:
+    stores = disk.open()
+    other = replace(FORK, home=KEY.home + 1)
+    for key in (other, KEY):
+        await stores.store.prepare(Writes(key).create())
+
+    assert await stores.store.list_replicas() == [KEY, other]
+    assert await stores.store.list_replicas({other.home, 99}) == [other]
+    assert await stores.store.list_replicas(()) == []
+
+
 async def test_a_push_is_invisible_until_it_is_applied(disk: Disk) -> None:
     stores = disk.open()
     writes = await created(stores)

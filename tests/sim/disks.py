@@ -52,9 +52,9 @@ class _Store:
         await self._pace.pass_(self._process)
         await self._inner.note_revision(revision)
 
-    async def list_replicas(self) -> list[ReplicaKey]:
+    async def list_replicas(self, homes=None) -> list[ReplicaKey]:
         await self._process.gate()
-        return await self._inner.list_replicas()
+        return await self._inner.list_replicas(homes)
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:
         await self._process.gate()

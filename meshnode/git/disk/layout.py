@@ -28,14 +28,14 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from functools import lru_cache
 from itertools import count
 from pathlib import Path
 from typing import Final, Protocol
 
 from meshnode.base.errors import MeshError
-from meshnode.base.ids import RoundId, parse_partition_id, parse_repository_id, parse_round_id
+from meshnode.base.ids import PartitionId, RoundId, parse_partition_id, parse_repository_id, parse_round_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import read_file, sync_directory, write_durable, write_new
@@ -131,13 +131,14 @@ class Layout:
         """
         return _has_state(str(self.repository(key)))
 
-    def list_keys(self) -> list[ReplicaKey]:
-        """Every replica, in order of partition and id. Names that are no ids are passed over.
+    def walk_keys(self, homes: Container[PartitionId] | None = None) -> Iterator[ReplicaKey]:
+        """Every replica, or those of some homes, in order of partition and id. Names that are no ids are passed over.
 
-        There may be a hundred thousand, and several such lists at a time: no `Path` is made, and the lists share their ids.
+        There may be a hundred thousand, and several lists of them at a time: no `Path` is made, and the lists share their ids.
         """
-        found: list[ReplicaKey] = []
         for number in sorted({int(name) for name in _names(self.repositories) if name.isdecimal()}):
+            if homes is not None and number not in homes:
+                continue
             partition = self.repositories / str(number)
             for name in _names(partition):
                 try:
@@ -145,8 +146,7 @@ class Layout:
                 except MeshError:
                     continue
                 if _has_state(f"{partition}/{name}"):
-                    found.append(key)
-        return found
+                    yield key
 
     def has_dependents(self, key: ReplicaKey) -> bool:
         """Whether another directory of this node shares the replica's objects through its alternates.
@@ -217,7 +217,7 @@ def object_format_of(repository: Path) -> str:
 
 def _has_state(repository: str) -> bool:
     try:
-        os.stat(f"{repository}/mesh/state.json")  # noqa: PTH116 - see `list_keys`
+        os.stat(f"{repository}/mesh/state.json")  # noqa: PTH116 - see `walk_keys`
     except OSError as error:
         return not isinstance(error, FileNotFoundError | NotADirectoryError)
     return True

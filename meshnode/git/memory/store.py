@@ -11,11 +11,11 @@ Objects are opaque, a pack is any byte string:
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 
 from meshnode.base.errors import Corrupt, InvariantViolated, MeshError, RepositoryNotFound
-from meshnode.base.ids import Generation, RefName, RefValue, RoundId
+from meshnode.base.ids import Generation, PartitionId, RefName, RefValue, RoundId
 from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.accounts import ReplicaAccount
 from meshnode.core.refs import RefEdit, digest_of, edits_between
@@ -122,9 +122,10 @@ class MemoryReplicaStore:
         self._disk.check_space()
         self._disk.note_revision(revision)
 
-    async def list_replicas(self) -> list[ReplicaKey]:
-        """Every replica, in order of partition and id."""
-        return sorted(self._disk.replicas, key=lambda key: (key.home, key.repository))
+    async def list_replicas(self, homes: Container[PartitionId] | None = None) -> list[ReplicaKey]:
+        """Every replica, or those of some homes, in order of partition and id."""
+        found = (key for key in self._disk.replicas if homes is None or key.home in homes)
+        return sorted(found, key=lambda key: (key.home, key.repository))
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:
         """The replica's state. Raises Corrupt, or MeshError, where a test made it so."""

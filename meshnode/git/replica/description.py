@@ -50,7 +50,7 @@ def describe_disk(data: Path) -> tuple[list[ReplicaAccount], list[str]]:
     accounts: list[ReplicaAccount] = []
     unreadable: list[str] = []
     with disk_errors(), _standing_still(layout):
-        for key in layout.list_keys():
+        for key in layout.walk_keys():
             try:
                 accounts.append(describe_replica(layout.repository(key), key))
             except Corrupt as damage:

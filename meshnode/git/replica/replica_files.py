@@ -10,9 +10,10 @@ import asyncio
 import fcntl
 import os
 import weakref
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Container
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import Final
 from weakref import WeakValueDictionary
@@ -43,6 +44,8 @@ STATES_KEPT: Final = 10_000
 """States in memory, of those used last: a kilobyte each. Others are in two small files."""
 REFERENCE_IDS_MAX: Final = 500_000
 """Ids in the sets that small pushes are held against; about 100 bytes each, most of them shared with the snapshots."""
+KEYS_PER_STEP: Final = 200
+"""Replicas that one step of a listing finds: each may cost a few reads of the disk, and a step cannot be broken off."""
 FILLING: Final = "filling"
 """While this file stands beside a replica's state, a sync is going on: whatever the state says, it is generation 0."""
 
@@ -66,6 +69,22 @@ class ReplicaFiles:
             REFERENCE_IDS_MAX, weigh=lambda _, kept: min(len(kept[1]), REFERENCE_IDS_MAX)
         )
         self._locks: WeakValueDictionary[ReplicaKey | PartitionId, asyncio.Lock] = WeakValueDictionary()
+        self._listing = asyncio.Lock()
+
+    async def list_keys(self, homes: Container[PartitionId] | None) -> list[ReplicaKey]:
+        """List replicas as `Layout.walk_keys`, a step at a time.
+
+        Very many take minutes on a cold disk. So all listings together have one thread, the others being for writes, and a
+        node that stops waits for one step.
+        """
+        walk = self.layout.walk_keys(homes)
+        found: list[ReplicaKey] = []
+        while True:
+            async with self._listing:
+                step = await on_disk(lambda: list(islice(walk, KEYS_PER_STEP)))
+            found += step
+            if len(step) < KEYS_PER_STEP:
+                return found
 
     def lock(self, of: ReplicaKey | PartitionId) -> asyncio.Lock:
         """The lock of a replica's files, or of a partition's alternates: taken last, no other lock is taken under it."""

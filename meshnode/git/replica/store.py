@@ -13,7 +13,7 @@ index-pack` and `git rev-list`.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Container, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from functools import partial
@@ -22,7 +22,7 @@ from typing import TypeVar
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvariantViolated, MeshError, Overloaded
-from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, RoundId, symbolic_target
+from meshnode.base.ids import HEAD, ObjectId, PartitionId, RefName, RefValue, RoundId, symbolic_target
 from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
@@ -156,9 +156,9 @@ class GitReplicaStore:
         await on_disk(notes.note_revision, revision)
         notes.count_note()
 
-    async def list_replicas(self) -> list[ReplicaKey]:
-        """Every replica, in order of partition and id."""
-        return await on_disk(self._layout.list_keys)
+    async def list_replicas(self, homes: Container[PartitionId] | None = None) -> list[ReplicaKey]:
+        """Every replica, or those of some homes, in order of partition and id."""
+        return await self._replicas.list_keys(homes)
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:
         """The replica's state, from memory where possible. Raises Corrupt."""
@@ -481,14 +481,17 @@ class GitReplicaStore:
             state = await self._replicas.load_locked(key)
             if is_first and state is not None:
                 await mend_replica(self._replicas, state)
-            if state is not None:
-                await on_disk(drop_strays, self._layout.journal(key))
-            await on_disk(sweep, self._layout, key, self._replicas.places_in_use(key))
+            await on_disk(self._sweep, key, self._replicas.places_in_use(key), has_journal=state is not None)
             if state is not None and state.is_deleted:
                 async with self._replicas.lock(key.home):
                     removed = await on_disk(remove_deleted, self._replicas, key)
                 for one in removed:
                     self._replicas.forget(one)
+
+    def _sweep(self, key: ReplicaKey, in_use: Collection[Path], *, has_journal: bool) -> None:
+        if has_journal:
+            drop_strays(self._layout.journal(key))
+        sweep(self._layout, key, in_use)
 
 
 def _possible_tags(edits: Sequence[RefEdit]) -> dict[RefName, ObjectId]:
