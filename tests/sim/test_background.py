@@ -15,7 +15,8 @@ from meshnode.core import keys
 from meshnode.core.nodes import NodeState
 from meshnode.core.partition import encode_partition
 from meshnode.core.record import encode_record
-from meshnode.ports import Put, Trouble
+from meshnode.git.memory.store import MemoryReplicaStore
+from meshnode.ports import Consistency, ConsistencyLevel, Put, Trouble
 from tests.sim.memory_cluster import SETTINGS, MemoryCluster
 from tests.sim.test_cluster import NAME, A, play
 
@@ -54,6 +55,37 @@ def test_a_node_that_the_catalog_refused_for_a_while_is_a_whole_node_again() -> 
         assert not cluster.engine("n3").membership.is_available(N2), "it hears of changes, by hints"
         await cluster.wait_until_consistent(NAME)
         assert await cluster.read("n3", NAME) == A
+
+    play(story)
+
+
+class CountingStore(MemoryReplicaStore):
+    """Counts the replicas that its listings came to."""
+
+    def __init__(self, like: MemoryReplicaStore) -> None:
+        vars(self).update(vars(like))
+        self.listed = 0
+
+    async def list_replicas(self, homes=None):
+        found = await super().list_replicas(homes)
+        self.listed += len(found)
+        return found
+
+
+def test_neither_a_node_that_comes_and_goes_nor_a_first_read_has_all_replicas_listed() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", "demo/resting")
+        await cluster.clock.sleep(5_000)
+        engine = cluster.engine("n1")
+        store = CountingStore(engine.replicas.disk.store)
+        engine.replicas.disk = replace(engine.replicas.disk, store=store)
+        await cluster.crash("n3")
+        await cluster.clock.sleep(10_000)
+        await cluster.restart("n3")
+        await cluster.create("n1", NAME)
+        await cluster.clock.sleep(10_000)
+        await engine.reads.view(NAME, Consistency(level=ConsistencyLevel.ANY))
+        assert store.listed == 0
 
     play(story)
 

@@ -12,7 +12,7 @@ costs a second get, never a wrong answer.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Final, TypeAlias
 
 from meshnode.base.errors import Corrupt, ReplicaBehind, RepositoryNotFound
@@ -89,7 +89,7 @@ class Records:
         self._catalog = catalog
         self._supervisor = supervisor
         self._on_elsewhere = on_elsewhere
-        self._elsewhere: dict[RepositoryId, PartitionId] = {}
+        self._elsewhere: dict[ReplicaKey, PartitionId] = {}
         """Where repositories live that do not live at home, as far as was heard."""
         self._waiting: list[_Waiter] = []
         self._wanted: dict[str, None] = {}
@@ -160,17 +160,21 @@ class Records:
                 self._places.pop(name, None)
                 raise RepositoryNotFound("no such repository", name=name)
             repository = parse_repository_id(named.value.decode("ascii", "replace"))
-            self.note_name(name, repository)
+            self._note_name(name, repository)
             if repository == guess:
                 record = self._decode(entries[1])
                 if record is not None and record.state is RepositoryState.ACTIVE and record.name == name:
-                    self._places[name] = (record.partition, record.key)
+                    self.note_record(record)
                     await self.learn(record)
                     return record
         raise RepositoryNotFound("the repository is being renamed or deleted; try again", name=name)
 
-    def note_name(self, name: RepositoryName, repository: RepositoryId) -> None:
-        """Remember where a name leads; only a hint."""
+    def note_record(self, record: Record) -> None:
+        """Remember where a repository's name leads, and where it lies; only hints."""
+        self._note_name(record.name, record.repository)
+        self._places[record.name] = (record.partition, record.key)
+
+    def _note_name(self, name: RepositoryName, repository: RepositoryId) -> None:
         if len(self._ids) >= NAMES_CACHED_MAX:
             self._ids.clear()
             self._places.clear()
@@ -192,17 +196,21 @@ class Records:
 
     def partition_of(self, key: ReplicaKey) -> PartitionId:
         """Where a repository lives, as far as was heard; only a hint, the record says it."""
-        return self._elsewhere.get(key.repository, key.home)
+        return self._elsewhere.get(key, key.home)
+
+    def homes_of(self, partitions: Collection[PartitionId]) -> set[PartitionId]:
+        """Where on disk those lie that live in these partitions, by `partition_of`."""
+        return {*partitions, *(key.home for key, number in self._elsewhere.items() if number in partitions)}
 
     async def learn(self, record: Record) -> None:
         """Take in where a repository lives, before anything is done with a record that came another way than by here."""
         if record.partition == record.home:
-            self._elsewhere.pop(record.repository, None)
+            self._elsewhere.pop(record.key, None)
             return
-        if self._elsewhere.get(record.repository) == record.partition:
+        if self._elsewhere.get(record.key) == record.partition:
             return
         await self._on_elsewhere(record)
-        self._elsewhere[record.repository] = record.partition
+        self._elsewhere[record.key] = record.partition
 
     async def find_by_id(self, repository: RepositoryId) -> Record | None:
         """The record of a repository id, whatever its state."""

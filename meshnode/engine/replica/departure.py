@@ -6,7 +6,7 @@
 
 Rule: the partition is read under the replica's lock, after which nothing that this copy once promised counts any
 more: whoever joins again is listed in every record first. A copy stays where a record believes in fewer replicas
-than a quorum; it may be all that helps.
+than a quorum; it may be all that helps. Every change in the cluster sets off a look, so it leaves alone the partitions that this node is in.
 """
 
 from __future__ import annotations
@@ -77,11 +77,14 @@ class Departure:
 
     async def run_once(self) -> int:
         """Drop what may be dropped now; how many copies went."""
+        out = self._partitions_without_own()
         kept: dict[PartitionId, list[ReplicaKey]] = {}
-        for key in await self.replicas.disk.store.list_replicas():
+        for key in await self.replicas.disk.store.list_replicas(self.records.homes_of(out)):
             kept.setdefault(self.records.partition_of(key), []).append(key)
         dropped = 0
-        for number in self._left_partitions(kept):
+        for number, partition in out.items():
+            if number not in kept and self.site.own not in partition.leaving:
+                continue
             self._seen = -1
             keys = kept.get(number, [])
             if keys and not self._is_out_long_enough(number):
@@ -96,14 +99,14 @@ class Departure:
                 await self._sign_off(number)
         return dropped
 
-    def _left_partitions(self, kept: dict[PartitionId, list[ReplicaKey]]) -> list[PartitionId]:
-        """Partitions that this node is not in, as far as is known here, and has a copy of or is leaving."""
-        out = []
+    def _partitions_without_own(self) -> dict[PartitionId, Partition]:
+        """Partitions that this node is not in, as far as is known here, in order."""
+        out = {}
         for number, partition in sorted(self.membership.partitions().items()):
             if self.site.own in partition.members:
                 self._out_since_ms.pop(number, None)
-            elif number in kept or self.site.own in partition.leaving:
-                out.append(number)
+            else:
+                out[number] = partition
         return out
 
     def _is_out_long_enough(self, number: PartitionId) -> bool:
@@ -111,7 +114,7 @@ class Departure:
         return now_ms - self._out_since_ms.setdefault(number, now_ms) >= self.settings.drop_after_ms
 
     async def _drop(self, key: ReplicaKey, kept: dict[PartitionId, list[ReplicaKey]]) -> bool:
-        """Drop one copy, unless it is in use, still needed, or not out after all. `kept`: all copies here, by where they live."""
+        """Drop one copy, unless it is in use, still needed, or not out after all. `kept`: the copies of its home, and others, by where they live."""
         quiet_since_ms = self.replicas.readers.quiet_since_ms(key)
         if quiet_since_ms is None:
             return False

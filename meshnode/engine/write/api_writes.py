@@ -82,7 +82,7 @@ class ApiWrites:
                 is_head_chosen=default_branch is not None,
             )
 
-        return await self.once(mark, self._create(key, name, draft, Request(request_key, actor)))
+        return await self.once(mark, self._create(key, draft, Request(request_key, actor)))
 
     async def fork(self, source: RepositoryName, name: RepositoryName, *, request_key: str, actor: str) -> WriteResult:
         """Create a repository with the source's references, sharing its objects."""
@@ -148,7 +148,7 @@ class ApiWrites:
                 is_head_chosen=current.is_head_chosen,
             )
 
-        return await self._create(key, name, draft, request, partition=parent.partition)
+        return await self._create(key, draft, request, partition=parent.partition)
 
     async def rename(
         self, name: RepositoryName, new_name: RepositoryName, *, request_key: str, actor: str
@@ -302,7 +302,6 @@ class ApiWrites:
     async def _create(
         self,
         key: ReplicaKey,
-        name: RepositoryName,
         draft: MakeDraft,
         request: Request,
         *,
@@ -310,7 +309,7 @@ class ApiWrites:
     ) -> WriteResult:
         result = await self.writer.write_without_objects(key, draft, request, partition=partition, is_new=True)
         assert result is not None
-        self.writer.records.note_name(name, key.repository)
+        self.writer.records.note_record(result.record)
         return result
 
     async def _family(self, root: RepositoryId) -> Compare:

@@ -50,7 +50,7 @@ class FirstPush(PushRun):
     async def _receive_and_write(self) -> WriteResult | None:
         result = await super()._receive_and_write()
         if result is not None:
-            self._writer.records.note_name(self._name, self._key.repository)
+            self._writer.records.note_record(result.record)
             log.info("repository_created_by_push", extra={"repository": self._name, "actor": self._actor})
         return result
 

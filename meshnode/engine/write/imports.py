@@ -83,7 +83,7 @@ class ApiImports:
             )  # a name that is taken is said before anything is sent
             result = await delivery.run(source.pack, edits, draft, make_request, shared=self.writes.shared)
             assert result is not None
-            self.writes.writer.records.note_name(name, key.repository)
+            self.writes.writer.records.note_record(result.record)
             return result
 
         task = self.supervisor.spawn("push-import", self.writes.once(mark, deliver()))
