@@ -5,14 +5,20 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+import ssl
 from collections.abc import AsyncIterator
 from functools import partial
+from pathlib import Path
 
 import pytest
+import uvloop
 
+from meshnode.auth.live_https import HttpsFiles, LiveHttps
 from meshnode.base.errors import Overloaded
 from meshnode.config import LimitSettings
 from meshnode.http.bounds import HttpBounds
+from tests.unit.auth.authority import Authority
+from tests.unit.auth.parties import RealClock
 from tests.unit.http.fakes import (
     FETCH,
     PUSH,
@@ -255,3 +261,41 @@ async def test_a_stop_waits_until_the_end_of_an_answer_has_left(version: str) ->
                 taken += piece
             await within(stopping)
     assert b"the end" in taken
+
+
+@pytest.mark.parametrize("version", ["1.1", "1.0"])
+def test_a_stop_waits_for_the_end_of_an_answer_over_https_too(tmp_path: Path, version: str) -> None:
+    """On the loop that nodes run on, whose TLS has buffers of its own."""
+    authority = Authority(tmp_path)
+    files = authority.issue("n1")
+    https = LiveHttps(HttpsFiles(files.cert_file, files.key_file), RealClock())
+
+    async def answer(_: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        yield b"x" * 30_000 + b"the end"
+
+    def ask_slowly(port: int) -> ssl.SSLSocket:
+        plain = socket.socket()
+        plain.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2_048)
+        plain.settimeout(30)
+        plain.connect(("127.0.0.1", port))
+        client = ssl.create_default_context(cafile=authority.ca_file).wrap_socket(plain, server_hostname="localhost")
+        client.sendall(post(FETCH, 0).replace("HTTP/1.1", f"HTTP/{version}").encode())
+        client.recv(1)
+        return client
+
+    def read_all(client: ssl.SSLSocket) -> bytes:
+        with client:
+            return b"".join(iter(partial(client.recv, 65_536), b""))
+
+    async def story() -> bytes:
+        async with serving(FakeTransport(answer), tls=https.server_context()) as server:
+            client = await asyncio.to_thread(ask_slowly, server.port)
+            await until(lambda: server.requests_in_flight == 0)
+            stopping = asyncio.create_task(server.stop(60_000))
+            done, _ = await asyncio.wait([stopping], timeout=0.05)
+            taken = await asyncio.to_thread(read_all, client)
+            await within(stopping)
+            assert not done
+            return taken
+
+    assert b"the end" in uvloop.run(story())

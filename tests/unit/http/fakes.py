@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
@@ -196,10 +197,11 @@ async def serving(
     *,
     activity: FakeActivity | None = None,
     bounds: HttpBounds | None = None,
+    tls: ssl.SSLContext | None = None,
 ) -> AsyncIterator[HttpServer]:
     """A server on a free port of loopback, stopped at the end without waiting."""
     server = HttpServer(
-        transport, activity or FakeActivity(), metrics(), FakeUsers(), settings or config(), OWN, bounds=bounds
+        transport, activity or FakeActivity(), metrics(), FakeUsers(), settings or config(), OWN, bounds=bounds, tls=tls
     )
     await server.start()
     try:
