@@ -142,17 +142,27 @@ class CandidateRouter:
         ]
 
     async def write_candidates(self, name: RepositoryName) -> list[NodeId]:
-        """Nodes that may lead a write, the preferred one first.
+        """Nodes that may lead a write of the API, the preferred one first: as `leaders`.
 
-        The name ranks them, which is there before the repository is: who leads the push that creates it leads those after.
+        But whoever leads a create draws one of its own partitions, so the name's rank is what spreads repositories over the nodes.
+        A node that is in every partition has nothing to spread, and saves the hop.
 
         Raises:
             ReadOnly: none is online.
         """
-        return (await self.leaders(name))[0]
+        candidates, record = await self.leaders(name)
+        own = self.site.own
+        if record is None and all(
+            own in one.replicas for one in self.membership.partitions().values() if not one.family
+        ):
+            candidates.sort(key=lambda node: node != own)
+        return candidates
 
     async def leaders(self, name: RepositoryName) -> tuple[list[NodeId], Record | None]:
-        """As `write_candidates`, with the record that says so; None for a repository that is not there."""
+        """Nodes that may lead a write, the preferred one first, and the record that says so; None where there is none.
+
+        The name ranks them, which is there before the repository is: who leads the push that creates it leads those after.
+        """
         try:
             record: Record | None = await self.records.find(name)
         except RepositoryNotFound:

@@ -39,9 +39,9 @@ class Books:
         return self.record.key if self.is_known and self.record is not None and name == NAME else None
 
     async def find(self, name: RepositoryName) -> Record:
-        assert name == NAME
         if not self.is_created:
             raise RepositoryNotFound("no such repository", name=name)
+        assert name == NAME
         if self.record is None:
             raise CatalogUnavailable("away")
         return self.record
@@ -179,13 +179,31 @@ async def test_writes_are_led_by_whom_reads_go_round() -> None:
 
 async def test_who_leads_the_push_that_creates_a_repository_leads_those_that_follow() -> None:
     scene = Scene(books=Books(is_created=False))
-    before = await scene.router.write_candidates(NAME)
+    before, _ = await scene.router.leaders(NAME)
     assert sorted(before) == [N1, N2, N3, N4, N5], "nobody knows yet where it will live"
     scene.books.is_created = True
     for number in range(8):
         repository = RepositoryId(f"{number:032x}")
         scene.books.record = replace(some_record(), inconsistent=frozenset(), repository=repository)
         assert await scene.router.write_candidates(NAME) == [node for node in before if node in {N1, N2, N3}]
+
+
+async def test_a_node_leads_the_creates_that_it_is_asked_for_only_where_it_is_in_every_partition() -> None:
+    names = [RepositoryName(f"team/r{number}") for number in range(40)]
+
+    async def first(village: Village) -> set[NodeId]:
+        router = Scene(books=Books(is_created=False), village=village).router
+        return {(await router.write_candidates(name))[0] for name in names}
+
+    assert await first(Village()) == {N1}
+    assert N1 not in await first(Village(resting={N1}))
+    assert await first(Village(placed=replace(some_partition(), replicas=(N2, N3, N4)))) == {
+        N1,
+        N2,
+        N3,
+        N4,
+        N5,
+    }
 
 
 def test_memory_of_refusals_is_bounded_and_the_oldest_go() -> None:
