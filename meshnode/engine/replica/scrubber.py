@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from bisect import bisect_left
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -140,8 +141,7 @@ class Scrubber:
         while True:
             interval_ms, listed_ms = self._settings.interval_ms, self._clock.wall_ms()
             done_ms = max(done_ms, listed_ms - interval_ms)  # after a standstill of weeks everything is read once
-            keys = await self._replicas.disk.store.list_replicas() if interval_ms else []
-            for due_ms, key in await in_background(len(keys), in_turn, self._own, keys, interval_ms, done_ms):
+            for due_ms, key in await self._list_turns(interval_ms, done_ms, until_ms=listed_ms + LIST_MS):
                 while (now_ms := self._clock.wall_ms()) < due_ms:
                     if self._settings.interval_ms != interval_ms or now_ms >= listed_ms + LIST_MS:
                         break
@@ -152,6 +152,12 @@ class Scrubber:
                 await self._scrub_quietly(key, is_deep=True)
             else:
                 await self._clock.sleep(min(interval_ms or LOOK_MS, LOOK_MS))
+
+    async def _list_turns(self, interval_ms: int, done_ms: int, *, until_ms: int) -> list[tuple[int, ReplicaKey]]:
+        """Who is read when, up to a time, and the first one after it, which is waited for until the list is made anew."""
+        keys = await self._replicas.disk.store.list_replicas() if interval_ms else []
+        turns = await in_background(len(keys), in_turn, self._own, keys, interval_ms, done_ms)
+        return turns[: bisect_left(turns, until_ms, key=lambda turn: turn[0]) + 1]
 
     async def _look_forever(self) -> None:
         """Look at every replica quickly, again and again."""

@@ -12,10 +12,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import OrderedDict
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from itertools import islice
 from typing import Final
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, NotFound
@@ -78,7 +77,7 @@ class Sweeper:
         self._is_swept = asyncio.Event()
         self._open: dict[RepositoryId, None] = {}
         """Repositories to be looked at in the next sweep."""
-        self._resting: OrderedDict[RepositoryId, None] = OrderedDict()
+        self._resting: deque[RepositoryId] = deque()
         """Repositories that nothing is known against, of which each sweep takes some."""
         self._is_reading = False
         self._partitions: Mapping[PartitionId, Partition] = {}
@@ -100,6 +99,7 @@ class Sweeper:
     def restarted(self) -> None:
         """All records come again."""
         self._is_reading = True
+        self._resting.clear()
 
     def completed(self) -> None:
         """Every record has come; one that vanished meanwhile has not."""
@@ -117,9 +117,12 @@ class Sweeper:
         with suppress(Corrupt):  # the index tells of it
             record = decode_record(value)
             partition = self._membership.partitions().get(record.partition)
-            if partition is None or self._site.own in partition.members:
-                is_resting = self._is_reading and self._site.own not in record.inconsistent
-                (self._resting if is_resting else self._open)[record.repository] = None
+            if partition is not None and self._site.own not in partition.members:
+                return
+            if self._is_reading and self._site.own not in record.inconsistent:
+                self._resting.append(record.repository)
+            else:
+                self._open[record.repository] = None
 
     def _note_roles(self) -> None:
         """Have everything looked at in partitions that this node has another role in than before."""
@@ -171,9 +174,9 @@ class Sweeper:
         A record or replica that cannot be read keeps none of the others from it.
         """
         self._note_roles()
-        for repository in list(islice(self._resting, max(KEYS_AT_ONCE, len(self._open)))):
-            self._open[repository] = self._resting.pop(repository)
-        waiting, is_all = list(self._open), self._is_read and not self._resting
+        for _ in range(min(len(self._resting), max(KEYS_AT_ONCE, len(self._open)))):
+            self._open[self._resting.popleft()] = None
+        waiting, is_all = list(self._open), self._is_read and not self._is_reading and not self._resting
         for start in range(0, len(waiting), KEYS_AT_ONCE):
             began_ms = self._site.clock.monotonic_ms()
             undone = dict.fromkeys(waiting[start : start + KEYS_AT_ONCE])

@@ -27,7 +27,6 @@ Source: gitrepository-layout(5).
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Container, Iterator
 from functools import lru_cache
 from itertools import count
@@ -134,7 +133,7 @@ class Layout:
     def walk_keys(self, homes: Container[PartitionId] | None = None) -> Iterator[ReplicaKey]:
         """Every replica, or those of some homes, in order of partition and id. Names that are no ids are passed over.
 
-        There may be a hundred thousand, and several lists of them at a time: no `Path` is made, and the lists share their ids.
+        There may be a hundred thousand: no `Path` is made.
         """
         for number in sorted({int(name) for name in _names(self.repositories) if name.isdecimal()}):
             if homes is not None and number not in homes:
@@ -142,7 +141,7 @@ class Layout:
             partition = self.repositories / str(number)
             for name in _names(partition):
                 try:
-                    key = ReplicaKey(parse_partition_id(number), parse_repository_id(sys.intern(name)))
+                    key = ReplicaKey(parse_partition_id(number), parse_repository_id(name))
                 except MeshError:
                     continue
                 if _has_state(f"{partition}/{name}"):

@@ -70,6 +70,8 @@ class ReplicaFiles:
         )
         self._locks: WeakValueDictionary[ReplicaKey | PartitionId, asyncio.Lock] = WeakValueDictionary()
         self._listing = asyncio.Lock()
+        self._listed: dict[ReplicaKey, ReplicaKey] = {}
+        """Keys that were listed, so that lists share them: each pass over very many replicas keeps its list for days."""
 
     async def list_keys(self, homes: Container[PartitionId] | None) -> list[ReplicaKey]:
         """List replicas as `Layout.walk_keys`, a step at a time.
@@ -82,9 +84,12 @@ class ReplicaFiles:
         while True:
             async with self._listing:
                 step = await on_disk(lambda: list(islice(walk, KEYS_PER_STEP)))
-            found += step
+            found += map(self._listed.setdefault, step, step)
             if len(step) < KEYS_PER_STEP:
-                return found
+                break
+        if homes is None and len(self._listed) > 2 * len(found):  # most of them have gone
+            self._listed.clear()
+        return found
 
     def lock(self, of: ReplicaKey | PartitionId) -> asyncio.Lock:
         """The lock of a replica's files, or of a partition's alternates: taken last, no other lock is taken under it."""

@@ -40,7 +40,9 @@ def filled(data: Path, count: int):
 @pytest.mark.parametrize("count", [0, KEYS_PER_STEP, 2 * KEYS_PER_STEP + 1])
 async def test_listings_at_once_each_have_everything(tmp_path: Path, count: int) -> None:
     store, keys = filled(tmp_path, count)
-    assert await asyncio.gather(store.list_replicas(), store.list_replicas()) == [keys, keys]
+    first, second = await asyncio.gather(store.list_replicas(), store.list_replicas())
+    assert first == second == keys
+    assert all(one is other for one, other in zip(first, second, strict=True)), "and share their memory"
 
 
 async def test_listings_on_a_slow_disk_leave_threads_to_others_and_end_with_the_step_they_are_at(
