@@ -1,7 +1,7 @@
 """Brings short rounds to other nodes whole, and word of rounds that are published: what waits for a node shares a signed call.
 
-    round     -> are enough calls to that node under way?  no:  it goes at once, with all that waits
-                                                           yes: it waits, and all that waited go in the next one
+    round     -> is a call with rounds to that node under way?  no:  it goes at once, with all that waits
+                                                                yes: it waits, and all that waited go in the next one
     published -> waits a moment for a round to go with, longer where one is likely: rounds go to that node all the time, or the
                  repository is written again and again. Its next round makes the word needless, since a participant applies what
                  it builds on
@@ -32,8 +32,6 @@ from meshnode.wire.message import parse
 from meshnode.wire.rounds import key_message
 from meshnode.wire.whole_rounds import PUBLISHED_MAX, ROUNDS_MAX, result_of, whole_message
 
-CALLS_MAX: Final = 2
-"""Most calls to one node that others wait for: while one is answered, the next one gathers."""
 WAIT_MS: Final = 50
 """How long others wait for a call. A coordinator gives up a replica that votes 150 ms after its quorum (`replication.grace_ms`)."""
 BUSY_WAIT_MS_MAX: Final = 300
@@ -88,8 +86,8 @@ class _Line:
     published: list[_Published] = field(default_factory=list)
     calls: set[asyncio.Task[None]] = field(default_factory=set)
     """Calls under way."""
-    awaited: set[asyncio.Task[None]] = field(default_factory=set)
-    """Those that others wait for."""
+    awaited: asyncio.Task[None] | None = None
+    """The one of them that others wait for. With two, half as many rounds share a call, and a busy node is a quarter slower."""
     timer: asyncio.TimerHandle | None = None
     """Runs while word of published rounds still waits for company."""
     last_s: float = -math.inf
@@ -175,9 +173,9 @@ class WholeRounds:
             self._last.put(round_.repository, (round_.round_id, now_s, is_in_a_row))
 
     def _send(self, node: NodeId, line: _Line) -> None:
-        """Begin a call with what waits, unless enough are under way or nothing is in a hurry."""
+        """Begin a call with what waits, unless one is waited for or nothing is in a hurry."""
         line.rounds = [round_ for round_ in line.rounds if not round_.vote.done()]
-        if len(line.awaited) >= CALLS_MAX or len(line.calls) >= SLOW_CALLS_MAX:
+        if line.awaited is not None or len(line.calls) >= SLOW_CALLS_MAX:
             return
         if not line.rounds and (line.timer is not None or not line.published):
             return
@@ -188,7 +186,8 @@ class WholeRounds:
             line.end_wait()
         call = asyncio.create_task(self._carry(node, rounds, published), name=f"whole-rounds-{node}")
         line.calls.add(call)
-        line.awaited.add(call)
+        if rounds:
+            line.awaited = call
         loop = asyncio.get_running_loop()
         begun_s, wait_ms = loop.time(), max(WAIT_MS, min(line.usual.ms, BUSY_WAIT_MS_MAX))
         waiting = loop.call_later(wait_ms / 1_000, self._end_call, node, line, call)
@@ -204,7 +203,8 @@ class WholeRounds:
 
     def _end_call(self, node: NodeId, line: _Line, call: asyncio.Task[None]) -> None:
         """Have nobody wait for a call any more."""
-        line.awaited.discard(call)
+        if line.awaited is call:
+            line.awaited = None
         self._send(node, line)
 
     async def _carry(self, node: NodeId, rounds: Sequence[_Round], published: Sequence[_Published]) -> None:

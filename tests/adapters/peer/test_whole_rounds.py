@@ -7,7 +7,7 @@ import pytest
 
 from meshnode.base.errors import PeerUnavailable, ReplicaBehind
 from meshnode.base.ids import Generation, RepositoryId, RoundId
-from meshnode.peer.whole_rounds import CALLS_MAX, SLOW_CALLS_MAX, SUCCESSOR_MS, WholeRounds
+from meshnode.peer.whole_rounds import SLOW_CALLS_MAX, SUCCESSOR_MS, WholeRounds
 from meshnode.ports import StagePrepare, Vote, VoteKind
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
@@ -48,28 +48,26 @@ async def until(condition):
 async def test_rounds_that_wait_for_a_busy_node_share_the_next_call():
     node = Node()
     rounds = WholeRounds(node.call)
-    waiting = [asyncio.create_task(rounds.prepare(N2, stage(number))) for number in range(CALLS_MAX + 5)]
-    await until(lambda: len(node.requests) == CALLS_MAX)
-    for _ in range(CALLS_MAX):
-        node.answers.put_nowait([GRANTED])
+    waiting = [asyncio.create_task(rounds.prepare(N2, stage(number))) for number in range(6)]
+    await until(lambda: node.requests)
+    node.answers.put_nowait([GRANTED])
     node.answers.put_nowait([GRANTED] * 5)
-    assert await asyncio.gather(*waiting) == [GRANTED] * (CALLS_MAX + 5)
-    assert [len(request.rounds) for request in node.requests] == [1] * CALLS_MAX + [5]
+    assert await asyncio.gather(*waiting) == [GRANTED] * 6
+    assert [len(request.rounds) for request in node.requests] == [1, 5]
 
 
 async def test_each_round_of_a_call_has_its_own_end():
     node = Node()
     rounds = WholeRounds(node.call)
-    first = [asyncio.create_task(rounds.prepare(N2, stage(number))) for number in range(CALLS_MAX)]
-    await until(lambda: len(node.requests) == CALLS_MAX)
+    first = asyncio.create_task(rounds.prepare(N2, stage(0)))
+    await until(lambda: node.requests)
     granted, behind, slow, gone = (asyncio.create_task(rounds.prepare(N2, stage(10 + number))) for number in range(4))
     await asyncio.sleep(0)
     gone.cancel()
     node.answers.put_nowait([GRANTED])
-    node.answers.put_nowait([GRANTED])
     node.answers.put_nowait([GRANTED, ReplicaBehind("behind", generation=3), None])
     node.answers.put_nowait([GRANTED])
-    ends = await asyncio.gather(granted, behind, slow, *first, return_exceptions=True)
+    ends = await asyncio.gather(granted, behind, slow, first, return_exceptions=True)
     assert ends[0] == GRANTED
     assert isinstance(ends[1], ReplicaBehind)
     assert ends[1].fields == {"generation": 3}
@@ -134,14 +132,29 @@ async def test_the_next_round_of_a_repository_says_that_its_base_is_published():
     assert not any(request.published for request in node.requests)
 
 
+async def test_no_round_waits_for_a_call_that_only_tells_of_published_ones():
+    node = Node()
+    rounds = WholeRounds(node.call)
+    told = stage(1).round
+    heard = asyncio.create_task(rounds.commit(N2, told.key, told.round_id, told.generation))
+    await until(lambda: node.requests)
+    vote = asyncio.create_task(rounds.prepare(N2, stage(2)))
+    for _ in range(5):
+        await asyncio.sleep(0)
+    assert [len(request.rounds) for request in node.requests] == [0, 1]
+    node.answers.put_nowait([])
+    node.answers.put_nowait([GRANTED])
+    assert await asyncio.gather(heard, vote) == [None, GRANTED]
+
+
 async def test_a_call_that_takes_long_keeps_nobody_waiting():
     node = Node()
     rounds = WholeRounds(node.call)
-    waiting = [asyncio.create_task(rounds.prepare(N2, stage(number))) for number in range(CALLS_MAX + 1)]
-    await until(lambda: len(node.requests) == CALLS_MAX + 1)
+    waiting = [asyncio.create_task(rounds.prepare(N2, stage(number))) for number in range(2)]
+    await until(lambda: len(node.requests) == 2)
     for _ in waiting:
         node.answers.put_nowait([GRANTED])
-    assert await asyncio.gather(*waiting) == [GRANTED] * (CALLS_MAX + 1)
+    assert await asyncio.gather(*waiting) == [GRANTED] * 2
 
 
 async def test_calls_to_a_node_that_is_silent_are_bounded_and_what_is_given_up_is_let_go():
