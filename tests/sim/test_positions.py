@@ -69,7 +69,10 @@ def _keep_after_it_was_shown(engine: NodeEngine) -> None:
     async def show(look: Look, shown: Seen | None) -> None:
         engine.supervisor.spawn("late-show", later(look, shown))
 
-    engine.positions.show = show  # type: ignore[method-assign]
+    async def nowhere(_: RepositoryName) -> None:
+        """Else the look keeps where the own replica stands, which is what is shown."""
+
+    engine.positions.show, engine.positions.stand_of = show, nowhere
 
 
 def _tell_whatever_the_store_says(engine: NodeEngine) -> None:
