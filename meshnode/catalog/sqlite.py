@@ -71,8 +71,8 @@ class SqliteCatalog:
         workers = [_Worker(name, path, deadline_ms, now_ms) for name in ("catalog-reader", "catalog-writer")]
         try:
             for worker in workers:
-                await worker.open()
-            at_once = await workers[0].ask(lambda _: CatalogFile.open(path, deadline_ms, now_ms))
+                await worker.open(is_known_sound=worker is not workers[0])
+            at_once = await workers[0].ask(lambda _: CatalogFile.open(path, deadline_ms, now_ms, is_known_sound=True))
         except BaseException:
             for worker in workers:
                 await worker.close()
@@ -227,9 +227,9 @@ class _Worker:
         self._waiting = 0
         self._is_closed = False
 
-    async def open(self) -> None:
+    async def open(self, *, is_known_sound: bool) -> None:
         """Open the connection in the worker's thread."""
-        await asyncio.wrap_future(self._executor.submit(self._open))
+        await asyncio.wrap_future(self._executor.submit(self._open, is_known_sound=is_known_sound))
 
     async def ask(self, job: Callable[[CatalogFile], T]) -> T:
         """Run a job that may run twice without harm; raises CatalogUnavailable at the deadline."""
@@ -277,9 +277,9 @@ class _Worker:
         finally:
             self._waiting -= 1
 
-    def _open(self) -> None:
+    def _open(self, *, is_known_sound: bool) -> None:
         # Kept here, not by the awaiting task: that one may be cancelled, and `close` must find what was opened.
-        self._file = CatalogFile.open(self._path, self._deadline_ms, self._now_ms)
+        self._file = CatalogFile.open(self._path, self._deadline_ms, self._now_ms, is_known_sound=is_known_sound)
 
     def _work(self, job: Callable[[CatalogFile], T], lock_deadline_s: float) -> T:
         assert self._file is not None

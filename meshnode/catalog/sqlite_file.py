@@ -84,9 +84,11 @@ class CatalogFile:
         self._inode = (status.st_dev, status.st_ino)
 
     @classmethod
-    def open(cls, path: Path, wait_ms: int, now_ms: Callable[[], int] = boottime_ms) -> Self:
+    def open(
+        cls, path: Path, wait_ms: int, now_ms: Callable[[], int] = boottime_ms, *, is_known_sound: bool = False
+    ) -> Self:
         """Open the file as `open_connection` does, with its errors. `now_ms` is what leases are measured by."""
-        return cls(path, open_connection(path, wait_ms), now_ms)
+        return cls(path, open_connection(path, wait_ms, is_known_sound=is_known_sound), now_ms)
 
     def close(self) -> None:
         """Close the connection; the last one of the machine folds the write-ahead log into the file."""

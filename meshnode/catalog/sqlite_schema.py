@@ -36,8 +36,10 @@ _TABLES: Final = (
 )
 
 
-def open_connection(path: Path, wait_ms: int) -> sqlite3.Connection:
+def open_connection(path: Path, wait_ms: int, *, is_known_sound: bool = False) -> sqlite3.Connection:
     """Open the file, make it where it does not exist, and check that it is a catalog of this format.
+
+    `is_known_sound`: another connection has just read all of its pages.
 
     Raises:
         InvalidRequest: no such directory, or another program's database.
@@ -61,6 +63,8 @@ def open_connection(path: Path, wait_ms: int) -> sqlite3.Connection:
             connection.execute("PRAGMA synchronous = FULL")
             connection.execute("PRAGMA trusted_schema = OFF")
             _check_format(connection, path)
+            if not is_known_sound:
+                _check_pages(connection, path)
             # From here on waiting for locks is the caller's, see CatalogFile._begin.
             connection.execute("PRAGMA busy_timeout = 0")
     except BaseException:
@@ -112,7 +116,7 @@ def _enter_wal(connection: sqlite3.Connection, path: Path, wait_ms: int) -> None
 
 
 def _check_format(connection: sqlite3.Connection, path: Path) -> None:
-    """Make the tables in an empty file; refuse what is not a sound catalog of this format."""
+    """Make the tables in an empty file; refuse what is not a catalog of this format."""
     connection.execute("BEGIN IMMEDIATE")
     try:
         (application,) = connection.execute("PRAGMA application_id").fetchone()
@@ -136,6 +140,9 @@ def _check_format(connection: sqlite3.Connection, path: Path) -> None:
     finally:
         if connection.in_transaction:
             connection.execute("ROLLBACK")
+
+
+def _check_pages(connection: sqlite3.Connection, path: Path) -> None:
     (verdict,) = connection.execute("PRAGMA quick_check(1)").fetchone()
     if verdict != "ok":
         raise Corrupt("the catalog's file is damaged", path=str(path), detail=verdict[:200])
