@@ -81,12 +81,13 @@ def _check_backup(answer: cluster_pb2.GetStatusResponse) -> Check:
 
 
 def _wait_for_copies(target: Target, catch_up_s: float) -> cluster_health_pb2.ListUnhealthyRepositoriesResponse:
-    """Repositories that are not well; those that only catch up are waited for."""
+    """Repositories that are not well; those that only catch up are waited for, and so is a node that knows all of them."""
     deadline_s = time.monotonic() + catch_up_s
     request = cluster_health_pb2.ListUnhealthyRepositoriesRequest(page_size=_PAGE)
     while True:
         page = run_client(target, lambda client: read_unhealthy(client, target, request, timeout_ms=_CALL_MS))
-        if not any(_catches_up(one) for one in page.repositories) or time.monotonic() >= deadline_s:
+        is_settled = page.complete and not any(_catches_up(one) for one in page.repositories)
+        if is_settled or time.monotonic() >= deadline_s:
             return page
         time.sleep(_POLL_S)
 

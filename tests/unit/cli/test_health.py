@@ -146,14 +146,23 @@ def test_doctor_fails_for_each_repository_that_is_not_well_and_names_it(scene: S
 def test_nobody_is_told_that_all_is_well_by_nodes_that_still_read_the_catalog(scene: Scene) -> None:
     asked = []
     scene.node.answers[METHOD] = lambda body: asked.append(body) or pb.ListUnhealthyRepositoriesResponse()
-    found = scene.checks()["repositories"]
+    found = scene.checks(catch_up_s=0)["repositories"]
     assert (found.status, len(asked)) == (Status.WARN, 1)
     assert "not all are known" in found.detail
     shown = run_cli("repo", "list", "--unhealthy", "--data", scene.layout.data)
     assert shown.stdout == "none so far\n"
     assert "there may be more" in shown.stderr
     scene.node.answers[METHOD] = lambda _: pb.ListUnhealthyRepositoriesResponse(repositories=[LOST])
-    assert scene.checks()["repositories"].detail == "1 or more unreadable: team/lost"
+    assert scene.checks(catch_up_s=0)["repositories"].detail == "1 or more unreadable: team/lost"
+
+
+def test_doctor_waits_for_a_verdict_where_all_nodes_have_just_started(scene: Scene) -> None:
+    pages = [
+        pb.ListUnhealthyRepositoriesResponse(),
+        pb.ListUnhealthyRepositoriesResponse(repositories=[LOST], complete=True),
+    ]
+    scene.node.answers[METHOD] = lambda _: pages.pop(0)
+    assert scene.checks()["repositories"].status is Status.FAIL
 
 
 def test_a_node_that_knows_all_repositories_is_asked_in_place_of_one_that_has_just_started(scene: Scene) -> None:
