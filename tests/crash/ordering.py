@@ -41,7 +41,7 @@ class Disk:
     def see(self, number: int, point: Point) -> None:
         """Take in one change or mark."""
         match point.kind:
-            case "create" | "make_directory":
+            case "create" | "make_directory" | "link":
                 self.names.add(point.path)
             case "write" | "truncate":
                 self.bytes.add(point.path)

@@ -8,7 +8,7 @@
         mesh/upkeep/<n>/                                 a pack that is about to take the place of others
     <data>/incoming/<repository>.<round>.<n>/objects/    a quarantine; worth nothing after a restart
     <data>/incoming/<repository>.workshop.<n>/           where an operation builds objects; worth as little
-    <data>/incoming/<repository>.check.<n>/              what a check reads; worth as little
+    <data>/incoming/<repository>.check.<n>/              what a check, or a combination of packs, reads; worth as little
     <data>/incoming/previews.<n>/objects/                what git writes while it previews merges; never read
     <data>/damaged/<partition>-<repository>-<number>/    replicas set aside
     <data>/deleted/<partition>-<repository>.json         tombstones of deleted repositories

@@ -130,7 +130,7 @@ class ReplicaFiles:
         return path
 
     def new_check(self, key: ReplicaKey) -> Path:
-        """A new place for a check to read from; `end_workshop` ends it."""
+        """A new place for a check, or a combination of packs, to read from; `end_workshop` ends it."""
         self._quarantine_count += 1
         path = self.layout.check(key, self._quarantine_count)
         self._workshops[path] = key

@@ -29,7 +29,7 @@ from meshnode.base.errors import Corrupt, MeshError, RepositoryNotFound
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk
+from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk, remove_tree
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
 from meshnode.git.replica.journal import HASH_BYTES, read_journal
 from meshnode.git.replica.packs import pack_names
@@ -116,13 +116,26 @@ class GitUpkeep:
         await on_disk(_touch, _graph_of(self._replicas.layout.objects(key)))
 
     async def _pack(self, key: ReplicaKey, place: Path, names: Sequence[str], *, has_deltas: bool) -> str:
-        """Every object of the packs, also those that others have too: what is proven is proven of one pack."""
+        """Every object of the packs, also those that others have too: what is proven is proven of one pack.
+
+        Git sees these packs alone. It walks from their commits to learn the names of files, as far as it can read: through the
+        whole history, however small the packs are.
+        """
         window = () if has_deltas else ("--window=0",)  # those that are there are kept
         args = ["pack-objects", "--stdin-packs", "--delta-base-offset", *window, "-q", str(place / "pack")]
-        said = await self._run(key, args, "".join(f"{name}.pack\n" for name in names).encode(), COMBINE_MS)
+        stdin = "".join(f"{name}.pack\n" for name in names).encode()
+        objects = self._replicas.new_check(key)
+        try:
+            await on_disk(_link_packs, self._replicas.layout.objects(key) / "pack", names, objects / "pack")
+            said = await self._run(key, args, stdin, COMBINE_MS, GIT_OBJECT_DIRECTORY=str(objects))
+        finally:
+            self._replicas.end_workshop(objects)
+            await on_disk(remove_tree, objects)
         return f"pack-{said.decode().strip()}"
 
-    async def _run(self, key: ReplicaKey, args: Sequence[str], stdin: bytes, deadline_ms: int) -> bytes:
+    async def _run(
+        self, key: ReplicaKey, args: Sequence[str], stdin: bytes, deadline_ms: int, **environment: str
+    ) -> bytes:
         git_dir = self._replicas.layout.repository(key)
         try:
             with durable.by_git(args[0], git_dir, stdin):
@@ -130,7 +143,7 @@ class GitUpkeep:
                     args,
                     git_dir=git_dir,
                     stdin=stdin,
-                    environment={"GIT_NO_REPLACE_OBJECTS": "1"},
+                    environment={"GIT_NO_REPLACE_OBJECTS": "1", **environment},
                     deadline_ms=deadline_ms,
                     config=_CONFIG,
                 )
@@ -146,6 +159,14 @@ class GitUpkeep:
                 raise disk_full()
             raise Corrupt(f"git {args[0]} failed", complaint=complaint)
         return done.stdout
+
+
+def _link_packs(directory: Path, names: Sequence[str], place: Path) -> None:
+    """Give packs second names in a new directory."""
+    durable.make_directory(place)
+    for name in names:
+        for file in (f"{name}.pack", f"{name}.idx"):
+            durable.link(directory / file, place / file)
 
 
 def _list_packs(directory: Path) -> list[PackFacts]:

@@ -22,7 +22,7 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.stores import APPLY_OBJECTS, Stores
 from meshnode.git.replica.upkeep import DELTA_OBJECTS_MIN, first_missing
 from tests.adapters.git.processes import children
-from tests.chaos.packs import make_file, make_pack
+from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import (
     KEY,
     MAIN,
@@ -264,3 +264,22 @@ async def test_deltas_are_looked_for_where_that_pays(git_disk: GitTestDisk, *, c
     await stores.upkeep.combine(KEY, packs)
     (index,) = (repository / "objects" / "pack").glob("*.idx")
     assert (b"chain length" in git("verify-pack", "-v", str(index), git_dir=repository)) is has_deltas
+
+
+async def test_a_combination_reads_nothing_of_the_history_before_its_packs(git_disk: GitTestDisk) -> None:
+    """Else each of them costs as much as the repository is long. Here git would die of the old commit that it came to."""
+    stores = git_disk.open()
+    await write(stores, Writes(KEY), Writes(KEY).create())
+    repository = git_disk.repository(KEY)
+    file = make_file(b"all the same\n")
+    tree = make_tree({"a": file})
+    old = make_commit(None, "old", tree)
+    git("unpack-objects", git_dir=repository, stdin=make_pack([file, tree, old]))
+    for text in ("one", "two"):
+        git("index-pack", "--stdin", git_dir=repository, stdin=make_pack([make_commit(old.oid, text, tree)]))
+    loose = repository / "objects" / old.oid[:2] / old.oid[2:]
+    loose.unlink()
+    loose.write_bytes(b"not to be read")
+    report = await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
+    assert (report.packs_before, report.packs_after) == (2, 1)
+    assert list((git_disk.data / "incoming").iterdir()) == []
