@@ -14,7 +14,7 @@ from typing import Final, ParamSpec, TypeVar
 
 from meshnode.backup.storage import FileMissing, StorageFailed, StoredFile
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import finish_once_begun
+from meshnode.git.disk.threads import finish_once_begun
 
 P = ParamSpec("P")
 T = TypeVar("T")

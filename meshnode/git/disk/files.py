@@ -9,18 +9,18 @@ Source: fsync(2), rename(2).
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import errno
 import os
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextvars import copy_context
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Final, ParamSpec, TypeVar
 
 from meshnode.base.errors import Corrupt, MeshError, Overloaded
 from meshnode.git.disk import durable
+from meshnode.git.disk.threads import in_thread
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -45,31 +45,22 @@ def disk_errors() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if error.errno in _FULL:
-            raise disk_full() from error
-        kind = Corrupt if error.errno == errno.EIO else MeshError
-        raise kind("file operation failed", cause=error.strerror, path=str(error.filename or "")) from error
+        raise _translated(error) from error
+
+
+def _translated(error: OSError) -> MeshError:
+    if error.errno in _FULL:
+        return disk_full()
+    kind = Corrupt if error.errno == errno.EIO else MeshError
+    return kind("file operation failed", cause=error.strerror, path=str(error.filename or ""))
 
 
 async def on_disk(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Run `work` in a thread, to its end even where the caller is cancelled; system errors are translated."""
-    call = partial(copy_context().run, work, *args, **kwargs)
-    with disk_errors():  # `asyncio.to_thread` would be a coroutine, and take a task of its own each time
-        return await finish_once_begun(asyncio.get_running_loop().run_in_executor(None, call))
-
-
-async def finish_once_begun(work: Coroutine[Any, Any, T] | asyncio.Future[T]) -> T:
-    """Await `work`; a cancelled caller gets its CancelledError only when `work` has ended."""
-    task = asyncio.ensure_future(work)
     try:
-        return await asyncio.shield(task)
-    except asyncio.CancelledError:
-        while not task.done():
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.wait([task])
-        if not task.cancelled():
-            task.exception()  # the caller is gone: an error of the work has nobody left to go to
-        raise
+        return await in_thread(partial(copy_context().run, work, *args, **kwargs))
+    except OSError as error:
+        raise _translated(error) from error
 
 
 def sync_file(path: Path) -> None:

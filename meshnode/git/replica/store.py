@@ -26,7 +26,8 @@ from meshnode.base.ids import HEAD, ObjectId, PartitionId, RefName, RefValue, Ro
 from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
-from meshnode.git.disk.files import disk_errors, finish_once_begun, on_disk, sync_directory, write_durable, write_new
+from meshnode.git.disk.files import disk_errors, on_disk, sync_directory, write_durable, write_new
+from meshnode.git.disk.threads import finish_once_begun
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.aside import list_aside, move_aside, put_back, tidy_directories
 from meshnode.git.replica.creation import create_replica

@@ -129,16 +129,16 @@ async def test_an_empty_repository_takes_a_thread_once_for_its_vote_and_once_to_
 ) -> None:
     """Each turn of a thread costs as much as what it does there."""
     loop = asyncio.get_running_loop()
-    run_in_executor = loop.run_in_executor
+    from_thread = loop.call_soon_threadsafe
     turns: list[object] = []
 
-    def counted(executor: Any, work: Any, *args: Any) -> asyncio.Future[Any]:
-        turns.append(work)
-        return run_in_executor(executor, work, *args)
+    def counted(end: Any, *args: Any) -> asyncio.Handle:
+        turns.append(end)
+        return from_thread(end, *args)
 
     store, writes = git_disk.open().store, Writes()
     round_ = writes.create()
-    monkeypatch.setattr(loop, "run_in_executor", counted)
+    monkeypatch.setattr(loop, "call_soon_threadsafe", counted)
     await store.prepare(round_)
     assert len(turns) == 1
     await store.apply(writes.publish(round_))
