@@ -188,7 +188,7 @@ def tear(change: Change) -> None:
 
 def _write_half(directory: Path, *names: str) -> None:
     """What a killed git leaves of files it was writing."""
-    directory.mkdir(exist_ok=True)
+    directory.mkdir(parents=True, exist_ok=True)
     for name in names:
         (directory / name).write_bytes(b"half")
 

@@ -42,6 +42,9 @@ class Change:
     offset: int = 0
 
 
+Place: TypeAlias = Path | str
+"""What every write passes through names its files by texts: to make a `Path` and spell it out costs more than the system call."""
+
 Observer: TypeAlias = Callable[[Change], AbstractContextManager[None]]
 """Entered before the change and left after it; may not return at all."""
 
@@ -59,13 +62,13 @@ def observe(observer: Observer | None) -> None:
     _observer = observer
 
 
-def create(path: Path, flags: int, mode: int = 0o644) -> int:
+def create(path: Place, flags: int, mode: int = 0o644) -> int:
     """Open a file that may come into being by it; the descriptor. `flags` are added to O_CREAT and O_CLOEXEC."""
     with _seen("create", path):
         return os.open(path, flags | os.O_CREAT | os.O_CLOEXEC, mode)
 
 
-def write(descriptor: int, path: Path, data: bytes, offset: int = 0) -> None:
+def write(descriptor: int, path: Place, data: bytes, offset: int = 0) -> None:
     """Write all of `data` at an offset."""
     with _seen("write", path, descriptor=descriptor, data=data, offset=offset):
         rest = memoryview(data)
@@ -75,58 +78,64 @@ def write(descriptor: int, path: Path, data: bytes, offset: int = 0) -> None:
             offset += written
 
 
-def truncate(descriptor: int, path: Path, size: int) -> None:
+def truncate(descriptor: int, path: Place, size: int) -> None:
     """Cut a file."""
     with _seen("truncate", path, descriptor=descriptor, offset=size):
         os.ftruncate(descriptor, size)
 
 
-def begin_sync(descriptor: int, path: Path, offset: int, size: int) -> None:
+def begin_sync(descriptor: int, path: Place, offset: int, size: int) -> None:
     """Have the disk begin to write a range that is final; `size` 0: to the end. Promises nothing: `sync` does, and has less to wait for."""
     with _seen("begin_sync", path, descriptor=descriptor, offset=offset):
         _sync_file_range(descriptor, offset, size, _SYNC_FILE_RANGE_WRITE)
 
 
-def sync(descriptor: int, path: Path) -> None:
+def sync(descriptor: int, path: Place) -> None:
     """Make a file's bytes, or the names in a directory, durable."""
     with _seen("sync", path, descriptor=descriptor):
         os.fsync(descriptor)
 
 
-def rename(source: Path, target: Path) -> None:
+def rename(source: Place, target: Place) -> None:
     """Give a file or directory another name, in place of what has it."""
     with _seen("rename", source, target):
-        source.rename(target)
+        os.rename(source, target)
 
 
-def link(source: Path, target: Path) -> None:
+def link(source: Place, target: Place) -> None:
     """Give a file a second name."""
     with _seen("link", target, source):
         os.link(source, target)
 
 
-def unlink(path: Path, *, is_missing_fine: bool = False) -> None:
+def unlink(path: Place, *, is_missing_fine: bool = False) -> None:
     """Remove a file's name."""
     with _seen("unlink", path):
-        path.unlink(missing_ok=is_missing_fine)
+        try:
+            os.unlink(path)
+        except FileNotFoundError:
+            if not is_missing_fine:
+                raise
 
 
-def make_directory(path: Path) -> None:
+def make_directory(path: Place) -> None:
     """Make a directory and, one by one, those above it that are missing; nothing happens where it is there.
 
     Other users of the machine can look into none of them, whatever the umask.
     """
-    if path.is_dir():
-        return
-    make_directory(path.parent)
-    with _seen("make_directory", path):
-        path.mkdir(mode=0o700, exist_ok=True)
+    if not os.path.isdir(path):
+        make_directory(os.path.dirname(path) or os.curdir)
+        add_directory(path)
 
 
-def add_directory(path: Path) -> None:
+def add_directory(path: Place) -> None:
     """Make a directory in one that is there: a single system call. Nothing happens where it is there itself."""
     with _seen("make_directory", path):
-        path.mkdir(mode=0o700, exist_ok=True)
+        try:
+            os.mkdir(path, 0o700)
+        except FileExistsError:
+            if not os.path.isdir(path):
+                raise
 
 
 def make_unique_directory(parent: Path, prefix: str = "") -> Path:
@@ -153,8 +162,8 @@ def by_git(command: str, place: Path, stdin: bytes = b"") -> AbstractContextMana
 
 
 def _seen(
-    kind: str, path: Path, target: Path | None = None, *, descriptor: int = -1, data: bytes = b"", offset: int = 0
+    kind: str, path: Place, target: Place | None = None, *, descriptor: int = -1, data: bytes = b"", offset: int = 0
 ) -> AbstractContextManager[None]:
     if _observer is None:
         return _UNOBSERVED
-    return _observer(Change(kind, path, target, descriptor, data, offset))
+    return _observer(Change(kind, Path(path), None if target is None else Path(target), descriptor, data, offset))

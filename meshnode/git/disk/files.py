@@ -20,6 +20,7 @@ from typing import Final, ParamSpec, TypeVar
 
 from meshnode.base.errors import Corrupt, MeshError, Overloaded
 from meshnode.git.disk import durable
+from meshnode.git.disk.durable import Place
 from meshnode.git.disk.threads import in_thread
 
 P = ParamSpec("P")
@@ -31,6 +32,7 @@ NO_SPACE_IN_GIT: Final = "No space left on device"
 RETRY_FULL_MS: Final = 10_000
 """A full disk needs a person or a repack: retrying sooner only adds load."""
 
+_SHORT_BYTES: Final = 16 << 10
 _FULL: Final = {errno.ENOSPC, errno.EDQUOT}
 
 
@@ -63,7 +65,7 @@ async def on_disk(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         raise _translated(error) from error
 
 
-def sync_file(path: Path) -> None:
+def sync_file(path: Place) -> None:
     """Make a file's bytes durable."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -86,7 +88,7 @@ def sync_tree(path: Path) -> None:
     sync_directory(path)
 
 
-def sync_new(files: Sequence[Path], directories: Sequence[Path]) -> None:
+def sync_new(files: Sequence[Place], directories: Sequence[Place]) -> None:
     """Make durable what was just made: the bytes of small files, then the names in directories.
 
     The disk begins with every file before one is waited for. So the file system has found a place for all of them when the
@@ -106,7 +108,7 @@ def sync_new(files: Sequence[Path], directories: Sequence[Path]) -> None:
         sync_directory(path)
 
 
-def write_new(path: Path, data: bytes) -> None:
+def write_new(path: Place, data: bytes) -> None:
     """Put `data` into a file where nobody looks yet; nothing is synced."""
     descriptor = durable.create(path, os.O_WRONLY | os.O_TRUNC)
     try:
@@ -144,9 +146,28 @@ def remove_tree(path: Path) -> None:
         durable.unlink(path, is_missing_fine=True)
 
 
-def read_file(path: Path) -> bytes | None:
-    """The bytes of a file, None where it does not exist."""
+def is_there(path: Place) -> bool:
+    """As `Path.exists`: where the system will not say, that is an error and no "no"."""
     try:
-        return path.read_bytes()
+        os.stat(path)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    return True
+
+
+def read_file(path: Place) -> bytes | None:
+    """The bytes of a file, None where it does not exist. A short one takes half the system calls of `Path.read_bytes`."""
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):
         return None
+    try:
+        pieces = [os.read(descriptor, _SHORT_BYTES)]
+        while pieces[-1]:
+            pieces.append(os.read(descriptor, len(pieces[-1]) * 4))
+    except OSError as error:
+        error.filename = path
+        raise
+    finally:
+        os.close(descriptor)
+    return b"".join(pieces)

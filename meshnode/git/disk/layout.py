@@ -37,14 +37,18 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import PartitionId, RoundId, parse_partition_id, parse_repository_id, parse_round_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
+from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import read_file, sync_directory, write_durable, write_new
 
 PATHS_KEPT: Final = 10_000
 """Paths of replicas' directories that are remembered: every question to a replica asks for its path several times."""
+INSIDE_KEPT: Final = 1_000
+"""The same for paths inside of them, which writes ask for."""
 NO_HEAD: Final = "ref: refs/heads/.invalid\n"
 """HEAD of a replica that has none yet or none any more: git wants a file, and no branch can have this name."""
 
-_DIRECTORIES: Final = ("objects/info", "objects/pack", "refs/heads", "refs/tags")
+_DIRECTORIES: Final = ("objects/pack", "refs/heads")
+"""`objects/info` and `refs/tags` are made by whoever first puts something there, as git does: each costs a block and an inode."""
 _CONFIG: Final = """\
 [core]
 \trepositoryformatversion = {version}
@@ -81,25 +85,37 @@ class Layout:
         self.touched = self.data / "touched"
         self.node_lock = self.data / "lock"
         self._repository = lru_cache(PATHS_KEPT)(self._make_repository)
+        self._inside = lru_cache(INSIDE_KEPT)(self._make_inside)
 
     def repository(self, key: ReplicaKey) -> Path:
         """A replica's directory, which is its git directory."""
         return self._repository(key)
 
     def _make_repository(self, key: ReplicaKey) -> Path:
-        return self.repositories / str(parse_partition_id(key.home)) / parse_repository_id(key.repository)
+        return self.repositories / f"{parse_partition_id(key.home)}/{parse_repository_id(key.repository)}"
+
+    def _make_inside(self, key: ReplicaKey, name: str) -> Path:
+        return self.repository(key) / name
 
     def mesh(self, key: ReplicaKey) -> Path:
         """Our own files in a replica's directory."""
-        return self.repository(key) / "mesh"
+        return self._inside(key, "mesh")
 
     def journal(self, key: ReplicaKey) -> Path:
         """Prepared rounds and their packs."""
-        return self.mesh(key) / "journal"
+        return self._inside(key, "mesh/journal")
 
     def objects(self, key: ReplicaKey) -> Path:
         """Readable objects."""
-        return self.repository(key) / "objects"
+        return self._inside(key, "objects")
+
+    def packs(self, key: ReplicaKey) -> Path:
+        """The packs among them."""
+        return self._inside(key, "objects/pack")
+
+    def history(self, key: ReplicaKey) -> Path:
+        """The file of applied rounds."""
+        return self._inside(key, "mesh/history")
 
     def quarantine(self, key: ReplicaKey, round_id: RoundId, number: int) -> Path:
         """Where a round's objects arrive; `number` tells apart two streams of one round."""
@@ -175,17 +191,18 @@ def alternates_of(repository: Path) -> list[Path]:
     return [Path(os.path.normpath(objects / line)) for line in lines if line and not line.startswith("#")]
 
 
-def write_skeleton(path: Path, object_format: str, alternate: str = "") -> list[Path]:
-    """Make an empty bare repository, as `git init --bare` does without templates; nothing is synced yet. Its files.
+def write_skeleton(path: Place, object_format: str, alternate: str = "") -> list[str]:
+    """Make an empty bare repository; nothing is synced yet. Its files.
 
     `alternate` is the content of `objects/info/alternates`, "" for none.
     """
     durable.make_directory(path)
     for directory in ("objects", "refs", *_DIRECTORIES):
-        durable.add_directory(path / directory)
-    files = {path / "config": _config(object_format), path / "HEAD": NO_HEAD.encode()}
+        durable.add_directory(f"{path}/{directory}")
+    files = {f"{path}/config": _config(object_format), f"{path}/HEAD": NO_HEAD.encode()}
     if alternate:
-        files[path / "objects" / "info" / "alternates"] = os.fsencode(alternate)
+        durable.add_directory(f"{path}/objects/info")
+        files[f"{path}/objects/info/alternates"] = os.fsencode(alternate)
     for file, data in files.items():
         write_new(file, data)
     return list(files)
@@ -216,7 +233,7 @@ def object_format_of(repository: Path) -> str:
 
 def _has_state(repository: str) -> bool:
     try:
-        os.stat(f"{repository}/mesh/state.json")  # noqa: PTH116 - see `walk_keys`
+        os.stat(f"{repository}/mesh/state.json")
     except OSError as error:
         return not isinstance(error, FileNotFoundError | NotADirectoryError)
     return True
@@ -224,6 +241,6 @@ def _has_state(repository: str) -> bool:
 
 def _names(directory: Path) -> Iterator[str]:
     try:
-        yield from sorted(os.listdir(directory))  # noqa: PTH208 - names do
+        yield from sorted(os.listdir(directory))
     except (FileNotFoundError, NotADirectoryError):
         return

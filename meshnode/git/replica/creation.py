@@ -6,19 +6,21 @@ forks (a directory that only passes on its objects) becomes a replica where it s
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from meshnode.base.ids import parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
+from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import remove_tree, sync_directory, sync_new, write_durable, write_new
 from meshnode.git.disk.layout import Layout, write_skeleton
 from meshnode.git.replica.state import encode_state
 from meshnode.ports import ReplicaState
 
-Fill = Callable[[Path], Sequence[Path]]
-"""Puts files into the journal's directory, or beside it; those whose bytes are not durable yet."""
+Fill = Callable[[str], Sequence[str]]
+"""Puts files into a replica's `mesh` directory or its journal; those whose bytes are not durable yet."""
 
 
 def create_replica(layout: Layout, state: ReplicaState, fill: Fill) -> None:
@@ -31,35 +33,37 @@ def create_replica(layout: Layout, state: ReplicaState, fill: Fill) -> None:
         sync_new(_fill_mesh(target, fill), [target / "mesh" / "journal", target / "mesh", target])
         write_durable(target / "mesh" / "state.json", encode_state(state))
         return
-    staging = layout.incoming / f"{state.key.repository}.new"
-    remove_tree(staging)
+    staging = f"{layout.incoming}/{state.key.repository}.new"
+    if os.path.lexists(staging):
+        remove_tree(Path(staging))
     try:
         alternate = _alternate(layout, state)
         files = write_skeleton(staging, state.object_format, alternate)
-        files += [*_fill_mesh(staging, fill), staging / "mesh" / "state.json"]
+        files += [*_fill_mesh(staging, fill), f"{staging}/mesh/state.json"]
         write_new(files[-1], encode_state(state))
         filled = ("objects", "refs", "mesh/journal", "mesh", "")  # what else there is has nothing in it
-        sync_new(files, [staging / name for name in (("objects/info", *filled) if alternate else filled)])
+        sync_new(files, [f"{staging}/{name}" for name in (("objects/info", *filled) if alternate else filled)])
         install(staging, target)
     except OSError:
-        remove_tree(staging)
+        remove_tree(Path(staging))
         raise
 
 
-def install(staging: Path, target: Path) -> None:
+def install(staging: Place, target: Path) -> None:
     """Rename a finished directory into place, durably, making the partition's directory where it is missing."""
-    if not target.parent.exists():
-        durable.make_directory(target.parent)
-        sync_directory(target.parent.parent)
+    partition = os.path.dirname(target)
+    if not os.path.exists(partition):
+        durable.make_directory(partition)
+        sync_directory(os.path.dirname(partition))
     durable.rename(staging, target)
-    sync_directory(target.parent)
+    sync_directory(partition)
 
 
-def _fill_mesh(repository: Path, fill: Fill) -> Sequence[Path]:
-    journal = repository / "mesh" / "journal"
-    for directory in (journal.parent, journal):
+def _fill_mesh(repository: Place, fill: Fill) -> Sequence[str]:
+    mesh = f"{repository}/mesh"
+    for directory in (mesh, f"{mesh}/journal"):
         durable.add_directory(directory)
-    return fill(journal)
+    return fill(mesh)
 
 
 def _alternate(layout: Layout, state: ReplicaState) -> str:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import HEAD, Generation, RefName, RefValue, RoundId
@@ -103,8 +102,8 @@ def _begin(replicas: ReplicaFiles, state: ReplicaState, *, is_new: bool) -> None
     replicas.step(REPLACE_BEGUN)
 
 
-def _mark_beside(journal: Path) -> Sequence[Path]:
-    write_new(journal.parent / FILLING, b"")
+def _mark_beside(mesh: str) -> Sequence[str]:
+    write_new(f"{mesh}/{FILLING}", b"")
     return ()
 
 
@@ -115,7 +114,7 @@ def _take_objects(replicas: ReplicaFiles, key: ReplicaKey, quarantine: RoundId |
         if found is None:
             raise Corrupt("quarantine holds no complete pack", round=quarantine, repository=key.repository)
         source = found[0].with_suffix("")
-        move_pack(source, replicas.layout.objects(key) / "pack", source.name.removeprefix("pack-"))
+        move_pack(source, replicas.layout.packs(key), source.name.removeprefix("pack-"))
     replicas.step(REPLACE_OBJECTS)
 
 

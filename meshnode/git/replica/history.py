@@ -41,8 +41,8 @@ class History:
         self._rounds_kept = rounds_kept
         self._bytes_kept = bytes_kept
 
-    def append(self, round_: Round) -> None:
-        """Add an applied round, durably."""
+    def append(self, round_: Round, encoded: bytes = b"") -> None:
+        """Add an applied round, durably; `encoded` is its JSON, where that is at hand."""
         is_new = not self._path.exists()
         descriptor = durable.create(self._path, os.O_RDWR)
         try:
@@ -50,7 +50,7 @@ class History:
             try:
                 if end != os.fstat(descriptor).st_size:
                     durable.truncate(descriptor, self._path, end)
-                durable.write(descriptor, self._path, _format_line(round_), end)
+                durable.write(descriptor, self._path, _format_line(round_, encoded), end)
                 durable.sync(descriptor, self._path)
             except OSError:
                 durable.truncate(descriptor, self._path, end)
@@ -156,8 +156,8 @@ class History:
         return lines
 
 
-def _format_line(round_: Round) -> bytes:
-    body = encode_round(round_)
+def _format_line(round_: Round, encoded: bytes = b"") -> bytes:
+    body = encoded or encode_round(round_)
     return _checksum(body) + b" " + body + b"\n"
 
 

@@ -20,7 +20,8 @@ from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import RoundId, parse_object_id, parse_round_id
 from meshnode.core.round import Round, decode_round, encode_round
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import read_file, sync_directory, sync_new, write_new
+from meshnode.git.disk.durable import Place
+from meshnode.git.disk.files import is_there, read_file, sync_directory, sync_new, write_new
 from meshnode.ports import WholePack
 
 NO_PACK: Final = "-"
@@ -36,18 +37,18 @@ class JournalRecord:
     pack_id: str
 
 
-def write_record(directory: Path, record: JournalRecord, unsynced: Sequence[Path] = ()) -> None:
+def write_record(directory: Path, record: JournalRecord, unsynced: Sequence[str] = ()) -> None:
     """Keep a record: durable bytes, together with those of its `unsynced` objects; the caller syncs the directory."""
-    path = directory / f"{record.round.round_id}.json"
-    temporary = path.with_name(path.name + ".tmp")
+    path = f"{directory}/{record.round.round_id}.json"
+    temporary = f"{path}.tmp"
     write_new(temporary, _format_record(record))
     sync_new([*unsynced, temporary], ())
     durable.rename(temporary, path)
 
 
-def write_first_record(directory: Path, record: JournalRecord) -> Path:
+def write_first_record(directory: Place, record: JournalRecord) -> str:
     """Put a record where nobody looks yet; its file, which the caller syncs with all else."""
-    path = directory / f"{record.round.round_id}.json"
+    path = f"{directory}/{record.round.round_id}.json"
     write_new(path, _format_record(record))
     return path
 
@@ -59,17 +60,22 @@ def _format_record(record: JournalRecord) -> bytes:
 
 def read_record(directory: Path, round_id: RoundId) -> JournalRecord | None:
     """The record of one round, None where there is none. Raises Corrupt."""
-    data = read_file(directory / f"{round_id}.json")
+    found = read_encoded(directory, round_id)
+    return None if found is None else JournalRecord(decode_round(found[1]), found[0])
+
+
+def read_encoded(directory: Path, round_id: RoundId) -> tuple[str, bytes] | None:
+    """The same for whoever knows the round: the pack's id, and the round's JSON. Raises Corrupt."""
+    data = read_file(f"{directory}/{round_id}.json")
     if data is None:
         return None
     checksum, _, body = data.removesuffix(b"\n").partition(b" ")
     if hashlib.sha256(body).hexdigest().encode() != checksum:
         raise Corrupt("journal record is damaged", round=round_id)
     pack_id, _, encoded = body.partition(b" ")
-    round_ = decode_round(encoded)
-    if round_.round_id != round_id:
+    if f'"round_id":"{round_id}"'.encode() not in encoded:
         raise Corrupt("journal record is of another round", round=round_id)
-    return JournalRecord(round_, "" if pack_id == NO_PACK.encode() else _checked_pack_id(pack_id))
+    return "" if pack_id == NO_PACK.encode() else _checked_pack_id(pack_id), encoded
 
 
 def read_journal(directory: Path) -> list[JournalRecord]:
@@ -94,12 +100,15 @@ def take_pack(quarantine: Path | None, directory: Path, round_: Round) -> str:
     return pack_id_of(index, round_.object_format)
 
 
-def keep_pack(directory: Path, round_id: RoundId, pack: WholePack) -> list[Path]:
+def keep_pack(directory: Place, round_id: RoundId, pack: WholePack) -> list[str]:
     """Put a pack in memory beside the journal; its files, which the caller syncs. Repeatable."""
-    files = {directory / f"{round_id}.pack": pack.data, directory / f"{round_id}.idx": pack.index}
+    files = {f"{directory}/{round_id}.pack": pack.data, f"{directory}/{round_id}.idx": pack.index}
     for path, data in files.items():
-        durable.unlink(path, is_missing_fine=True)
-        descriptor = durable.create(path, os.O_WRONLY | os.O_EXCL, 0o444)
+        try:
+            descriptor = durable.create(path, os.O_WRONLY | os.O_EXCL, 0o444)
+        except FileExistsError:
+            durable.unlink(path)
+            descriptor = durable.create(path, os.O_WRONLY | os.O_EXCL, 0o444)
         try:
             durable.write(descriptor, path, data)
         finally:
@@ -107,23 +116,17 @@ def keep_pack(directory: Path, round_id: RoundId, pack: WholePack) -> list[Path]
     return list(files)
 
 
-def publish_pack(directory: Path, record: JournalRecord, pack_directory: Path) -> None:
-    """Let git see a record's pack: the pack first, then the index that makes it known. Repeatable, durable.
+def move_pack(source: Place, pack_directory: Path, pack_id: str) -> None:
+    """Let git see `source`.pack, and then `source`.idx, which makes it known. Repeatable, durable.
 
     Raises:
         Corrupt: the pack is neither here nor where it belongs.
     """
-    move_pack(directory / record.round.round_id, pack_directory, record.pack_id)
-
-
-def move_pack(source: Path, pack_directory: Path, pack_id: str) -> None:
-    """Rename `source`.pack and `source`.idx to where git looks, durably. Repeatable. Raises Corrupt."""
-    target = pack_directory / f"pack-{pack_id}"
     for suffix in (".pack", ".idx"):
-        here, there = source.with_name(source.name + suffix), target.with_name(target.name + suffix)
-        if here.exists():
+        here, there = f"{source}{suffix}", f"{pack_directory}/pack-{pack_id}{suffix}"
+        if is_there(here):
             durable.rename(here, there)
-        elif not there.exists():
+        elif not is_there(there):
             raise Corrupt("journal holds no complete pack for the round", pack=pack_id)
     sync_directory(pack_directory)
 
@@ -145,7 +148,7 @@ def drop_record(directory: Path, round_id: RoundId) -> None:
 
 def drop_applied(directory: Path, round_id: RoundId) -> None:
     """Forget a round whose pack, if it has one, is published. Repeatable, not synced."""
-    durable.unlink(directory / f"{round_id}.json", is_missing_fine=True)
+    durable.unlink(f"{directory}/{round_id}.json", is_missing_fine=True)
 
 
 def drop_strays(directory: Path) -> None:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import json
 import os
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import Corrupt, MeshError
@@ -81,8 +80,8 @@ class LastRunNotes:
         for key in list(self._notes_since):
             self._notes_since[key] += 1
 
-    def _place(self, key: ReplicaKey) -> Path:
-        return self._layout.touched / f"{parse_partition_id(key.home)}-{parse_repository_id(key.repository)}"
+    def _place(self, key: ReplicaKey) -> str:
+        return f"{self._layout.touched}/{parse_partition_id(key.home)}-{parse_repository_id(key.repository)}"
 
     def _marked(self) -> list[ReplicaKey]:
         found = []

@@ -14,6 +14,7 @@ Source: git's refs/files-backend.c (`lock_raw_ref`, `files_transaction_finish`);
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -37,20 +38,20 @@ _PARTS_MIN: Final = 3
 """Fewest parts of a name that is a reference: "refs/heads" is none that others could be in the way of."""
 
 
-def write_loose_refs(git_dir: Path, object_format: str, edits: Sequence[RefEdit], index: Path) -> bool:
+def write_loose_refs(git_dir: Path, object_format: str, edits: Sequence[RefEdit], pack: str) -> bool:
     """Bring references to the `new` of each edit; False where git must, and nothing was changed.
 
-    `index` is that of the round's pack. The names are not durable yet (`refs.sync_loose`). Raises OSError: then some of
+    `pack` is the round's, without a suffix. The names are not durable yet (`refs.sync_loose`). Raises OSError: then some of
     them may have been moved.
     """
-    if not 1 <= len(edits) <= EDITS_MAX or not are_brought(edits, index, HASH_BYTES[object_format]):
+    if not 1 <= len(edits) <= EDITS_MAX or not are_brought(edits, pack, HASH_BYTES[object_format]):
         return False
     locks: list[RefLock] = []
     try:
         for edit in edits:
-            path = git_dir / edit.name
+            path = f"{git_dir}/{edit.name}"
             try:
-                durable.make_directory(path.parent)
+                durable.make_directory(os.path.dirname(path))
                 locks.append(RefLock.take(path))
             except OSError:  # held, a name in the way or too long, no space: git says it, or has another way
                 return False
@@ -67,10 +68,10 @@ def write_loose_refs(git_dir: Path, object_format: str, edits: Sequence[RefEdit]
     return True
 
 
-def are_brought(edits: Sequence[RefEdit], index: Path, hash_bytes: int) -> bool:
+def are_brought(edits: Sequence[RefEdit], path: str, hash_bytes: int) -> bool:
     """Whether each edit leads to an object of the pack, which may stand there."""
     try:
-        with open_pack(index.with_suffix(".pack"), index, hash_bytes) as pack:
+        with open_pack(f"{path}.pack", f"{path}.idx", hash_bytes) as pack:
             for edit in edits:
                 if any(value is not None and symbolic_target(value) is not None for value in (edit.old, edit.new)):
                     return False
@@ -85,7 +86,7 @@ def are_brought(edits: Sequence[RefEdit], index: Path, hash_bytes: int) -> bool:
 def _are_at_start(git_dir: Path, edits: Sequence[RefEdit]) -> bool:
     """Whether each reference is at its edit's `old`, and none that is new is in the way of another."""
     try:
-        loose = {edit.name: read_file(git_dir / edit.name) for edit in edits}
+        loose = {edit.name: read_file(f"{git_dir}/{edit.name}") for edit in edits}
     except IsADirectoryError:
         return False
     packed = None

@@ -40,18 +40,16 @@ _TAG: Final = re.compile(rb"object ([0-9a-f]+)\ntype ([a-z]+)\n")
 _RECORD: Final = re.compile(rb"([0-9a-f]+) ([^\n]+)\n(?:\^[0-9a-f]+\n)?")
 
 
-def write_together(
-    git_dir: Path, object_format: str, edits: Sequence[RefEdit], index: Path
-) -> Sequence[RefEdit] | None:
+def write_together(git_dir: Path, object_format: str, edits: Sequence[RefEdit], pack: str) -> Sequence[RefEdit] | None:
     """Bring references to the `new` of each edit, durably; None where that is not done here, and nothing was changed.
 
-    `index` is that of the round's pack. Returned are the edits whose loose files went, which is not durable yet
+    `pack` is the round's, without a suffix. Returned are the edits whose loose files went, which is not durable yet
     (`refs.sync_loose`). Raises OSError: then all of them may have been moved, or none.
     """
     hash_bytes = HASH_BYTES[object_format]
-    if len(edits) < EDITS_MIN or not are_brought(edits, index, hash_bytes):
+    if len(edits) < EDITS_MIN or not are_brought(edits, pack, hash_bytes):
         return None
-    peeled = _peeled(edits, index, hash_bytes)
+    peeled = _peeled(edits, pack, hash_bytes)
     if peeled is None:
         return None
     locks: list[RefLock] = []
@@ -59,7 +57,7 @@ def write_together(
         try:
             packed = RefLock.take(git_dir / "packed-refs")
             locks.append(packed)
-            loose = {edit: value for edit in edits if (value := read_file(git_dir / edit.name)) is not None}
+            loose = {edit: value for edit in edits if (value := read_file(f"{git_dir}/{edit.name}")) is not None}
             locks += [RefLock.take(git_dir / edit.name) for edit in loose]
         except OSError:  # held, or a name in the way: git says it, or has another way
             return None
@@ -82,11 +80,11 @@ def write_together(
             lock.release()
 
 
-def _peeled(edits: Sequence[RefEdit], index: Path, hash_bytes: int) -> dict[RefEdit, bytes] | None:
+def _peeled(edits: Sequence[RefEdit], path: str, hash_bytes: int) -> dict[RefEdit, bytes] | None:
     """The lines that say what annotated tags lead to; None where the pack does not tell."""
     lines: dict[RefEdit, bytes] = {}
     try:
-        with open_pack(index.with_suffix(".pack"), index, hash_bytes) as pack:
+        with open_pack(f"{path}.pack", f"{path}.idx", hash_bytes) as pack:
             for edit in edits:
                 oid = ObjectId(edit.new or "")
                 if edit.name.startswith("refs/heads/") or pack.kind_of(oid) != "tag":

@@ -7,6 +7,7 @@ Source: gitformat-pack(5), index version 2.
 from __future__ import annotations
 
 import mmap
+import os
 import struct
 import zlib
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from typing import Final, NamedTuple
 
 from meshnode.base.errors import Corrupt, TooLarge
 from meshnode.base.ids import ObjectId
+from meshnode.git.disk.durable import Place
 
 KINDS: Final = {1: "commit", 2: "tree", 3: "blob", 4: "tag"}
 _OFS_DELTA: Final = 6
@@ -30,6 +32,8 @@ _COPY_DEFAULT: Final = 0x10000
 SIZE_BITS_MAX: Final = 63
 """Most bits of a length that is written seven bits a byte: a number of a megabyte would take minutes to put
 together."""
+_READ_BYTES_MAX: Final = 128 << 10
+"""Longer files are mapped, which for a short one takes longer than to read it: other processors have to be told when it ends."""
 _CHAIN_MAX: Final = 10_000
 """Longest chain of deltas that is followed: git makes none beyond 4,095, so a longer one is a loop."""
 
@@ -45,9 +49,9 @@ class _Entry(NamedTuple):
 
 
 class PackFile:
-    """A complete pack and its index, mapped."""
+    """A complete pack and its index."""
 
-    def __init__(self, pack: mmap.mmap, index: mmap.mmap, hash_bytes: int) -> None:
+    def __init__(self, pack: mmap.mmap | bytes, index: mmap.mmap | bytes, hash_bytes: int) -> None:
         self._pack = pack
         self._index = index
         self._hash_bytes = hash_bytes
@@ -219,17 +223,30 @@ def pack_names(index: Path, hash_bytes: int) -> Iterator[bytes]:
 
 
 @contextmanager
-def open_pack(pack: Path, index: Path, hash_bytes: int) -> Iterator[PackFile]:
-    """Map a pack and its index. Raises Corrupt where they are damaged; both were checked when they came in."""
+def open_pack(pack: Place, index: Place, hash_bytes: int) -> Iterator[PackFile]:
+    """Open a pack and its index. Raises Corrupt where they are damaged; both were checked when they came in."""
+    opened: list[mmap.mmap | bytes] = []
     try:
-        with (
-            pack.open("rb") as pack_file,
-            index.open("rb") as index_file,
-            mmap.mmap(pack_file.fileno(), 0, access=mmap.ACCESS_READ) as pack_map,
-            mmap.mmap(index_file.fileno(), 0, access=mmap.ACCESS_READ) as index_map,
-        ):
-            if index_map[:8] != _MAGIC:
-                raise Corrupt("pack index has an unknown version", path=index.name)
-            yield PackFile(pack_map, index_map, hash_bytes)
+        for path in (pack, index):
+            opened.append(_read_or_map(path))  # noqa: PERF401 - the first one is closed where the second one fails
+        if opened[1][:8] != _MAGIC:
+            raise Corrupt("pack index has an unknown version", path=os.path.basename(index))
+        yield PackFile(opened[0], opened[1], hash_bytes)
     except (ValueError, IndexError, struct.error) as error:
-        raise Corrupt("pack or index is cut short", path=pack.name) from error
+        raise Corrupt("pack or index is cut short", path=os.path.basename(pack)) from error
+    finally:
+        for data in opened:
+            if isinstance(data, mmap.mmap):
+                data.close()
+
+
+def _read_or_map(path: Place) -> mmap.mmap | bytes:
+    """Raises ValueError: the file is empty."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        size = os.fstat(descriptor).st_size
+        if 0 < size <= _READ_BYTES_MAX:
+            return os.read(descriptor, size)
+        return mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
+    finally:
+        os.close(descriptor)

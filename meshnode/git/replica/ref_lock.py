@@ -8,16 +8,16 @@ Source: gitrepository-layout(5), git's lockfile.h.
 from __future__ import annotations
 
 import os
-from pathlib import Path
 from typing import Self
 
 from meshnode.git.disk import durable
+from meshnode.git.disk.durable import Place
 
 
 class RefLock:
     """One lock, held until it replaced what it locks or was released."""
 
-    def __init__(self, locked: Path, path: Path, descriptor: int) -> None:
+    def __init__(self, locked: Place, path: str, descriptor: int) -> None:
         """Made by `take`."""
         self._locked = locked
         self._path = path
@@ -26,9 +26,9 @@ class RefLock:
         self._pieces: list[bytes] = []
 
     @classmethod
-    def take(cls, locked: Path) -> Self:
+    def take(cls, locked: Place) -> Self:
         """Lock `locked`, without waiting. Raises OSError: FileExistsError where somebody else has it."""
-        path = locked.with_name(locked.name + ".lock")
+        path = f"{locked}.lock"
         return cls(locked, path, durable.create(path, os.O_WRONLY | os.O_EXCL))
 
     def write(self, data: bytes) -> None:

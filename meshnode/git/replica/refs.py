@@ -125,8 +125,7 @@ def remove_all_refs(git_dir: Path) -> None:
         file.write(_PACKED_HEADER)
     for path in (git_dir / "refs").iterdir():
         remove_tree(path)
-    for directory in ("heads", "tags"):
-        durable.make_directory(git_dir / "refs" / directory)
+    durable.make_directory(git_dir / "refs" / "heads")
     sync_directory(git_dir / "refs")
     write_symbolic(git_dir, HEAD, None)
 
@@ -134,16 +133,16 @@ def remove_all_refs(git_dir: Path) -> None:
 def sync_loose(git_dir: Path, edits: Collection[RefEdit]) -> None:
     """Make the loose files of `edits` durable as names, after git renamed or removed them.
 
-    One fsync for a branch or tag without slashes, one more where git may have rewritten packed-refs to delete one.
+    One fsync for a branch without slashes; one more for a tag, whose directory may be new, and where git may have rewritten packed-refs to delete one.
     """
     directories = {"."} if any(edit.new is None for edit in edits) else set()
     for edit in edits:
         parts = edit.name.split("/")[:-1]
-        first = 2 if parts[1:2] in (["heads"], ["tags"]) else 1
+        first = 2 if parts[1:2] == ["heads"] else 1
         directories.update("/".join(parts[:end]) for end in range(first, len(parts) + 1))
     for directory in sorted(directories):
         with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-            sync_directory(git_dir / directory)
+            sync_directory(f"{git_dir}/{directory}")
 
 
 def remove_locks(git_dir: Path, names: Collection[RefName]) -> None:

@@ -149,7 +149,7 @@ class ReplicaFiles:
 
     def history(self, key: ReplicaKey) -> History:
         """The replica's history file."""
-        return History(self.layout.mesh(key) / "history", self._replication.history_rounds)
+        return History(self.layout.history(key), self._replication.history_rounds)
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:
         """The replica's state, read under its lock where it is not in memory. Raises Corrupt."""

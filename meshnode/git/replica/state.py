@@ -79,7 +79,7 @@ def find_prepared(state: ReplicaState, round_: Round) -> bool:
     """
     for one in state.prepared:
         if one.round_id == round_.round_id:
-            if replace(one, has_pack=round_.has_pack) != round_:
+            if one is not round_ and replace(one, has_pack=round_.has_pack) != round_:
                 raise InvariantViolated("two rounds have one id", round=round_.round_id)
             return True
     return False

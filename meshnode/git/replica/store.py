@@ -26,6 +26,7 @@ from meshnode.base.ids import HEAD, ObjectId, PartitionId, RefName, RefValue, Ro
 from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
+from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import disk_errors, on_disk, sync_directory, write_durable, write_new
 from meshnode.git.disk.threads import finish_once_begun
 from meshnode.git.process.command import GitCommands
@@ -38,8 +39,8 @@ from meshnode.git.replica.journal import (
     drop_record,
     drop_strays,
     keep_pack,
-    publish_pack,
-    read_record,
+    move_pack,
+    read_encoded,
     take_pack,
     write_first_record,
     write_record,
@@ -279,15 +280,15 @@ class GitReplicaStore:
     def _keep_round(self, round_: Round, directory: Path) -> None:
         write_record(directory, *self._keep_objects(round_, directory))
 
-    def _keep_objects(self, round_: Round, directory: Path) -> tuple[JournalRecord, list[Path]]:
+    def _keep_objects(self, round_: Round, directory: Place) -> tuple[JournalRecord, list[str]]:
         """Put a round's objects beside the journal; its record, and the files whose bytes are not durable yet."""
         whole = self._replicas.held_pack(round_.key, round_.round_id)
         pack_id = ""
-        unsynced: list[Path] = []
+        unsynced: list[str] = []
         if round_.has_pack and whole is not None:
             pack_id, unsynced = whole.fix.pack_id, keep_pack(directory, round_.round_id, whole)
         elif round_.has_pack:
-            pack_id = take_pack(self._replicas.quarantine(round_.key, round_.round_id), directory, round_)
+            pack_id = take_pack(self._replicas.quarantine(round_.key, round_.round_id), Path(directory), round_)
         self._step(PREPARE_OBJECTS)
         return JournalRecord(round_, pack_id), unsynced
 
@@ -302,9 +303,10 @@ class GitReplicaStore:
         self._empty_quarantine(round_)
         self._step(PREPARE_JOURNAL)
 
-    def _begin_journal(self, round_: Round, directory: Path) -> Sequence[Path]:
+    def _begin_journal(self, round_: Round, mesh: str) -> Sequence[str]:
         """Keep the first round. The history is there as well: its name is synced with the others, and not by that round's apply."""
-        write_new(directory.parent / "history", b"")
+        write_new(f"{mesh}/history", b"")
+        directory = f"{mesh}/journal"
         record, unsynced = self._keep_objects(round_, directory)
         return [*unsynced, write_first_record(directory, record)]
 
@@ -322,7 +324,8 @@ class GitReplicaStore:
             if round_.kind is WriteKind.DELETE:
                 return await self._delete(state, round_)
             git_dir = self._layout.repository(key)
-            journalled, is_settled = await on_disk(self._publish, key, round_.round_id)
+            journalled = next(one for one in state.prepared if one.round_id == round_.round_id)
+            is_settled = await on_disk(self._publish, journalled)
             if not is_settled:
                 edits = await write_edits(self._replicas.commands, git_dir, round_.object_format, round_.edits)
                 self._step(APPLY_REFS)
@@ -332,48 +335,45 @@ class GitReplicaStore:
             self._replicas.remember(after)
             return after
 
-    def _publish(self, key: ReplicaKey, round_id: RoundId) -> tuple[Round, bool]:
-        """Let git see the round's objects; where references can be moved without a process, do all that is left.
-
-        The round as the journal has it, and whether nothing is left to do.
-        """
-        record = self._publish_objects(key, round_id)
-        round_ = record.round
+    def _publish(self, round_: Round) -> bool:
+        """Let git see the round's objects; where references can be moved without a process, do all that is left, and say so."""
+        key = round_.key
+        pack_id, encoded = self._publish_objects(key, round_.round_id)
         edits = [edit for edit in round_.edits if edit.name != HEAD]
         left: Sequence[RefEdit] | None = None if edits else ()
-        if edits and record.pack_id:
-            index = self._layout.objects(key) / "pack" / f"pack-{record.pack_id}.idx"
+        if edits and pack_id:
+            pack = f"{self._layout.packs(key)}/pack-{pack_id}"
             git_dir = self._layout.repository(key)
-            left = write_together(git_dir, round_.object_format, edits, index)
-            if left is None and write_loose_refs(git_dir, round_.object_format, edits, index):
+            left = write_together(git_dir, round_.object_format, edits, pack)
+            if left is None and write_loose_refs(git_dir, round_.object_format, edits, pack):
                 left = edits
         if left is None:
-            return round_, False
+            return False
         self._step(APPLY_REFS)
-        self._settle(key, round_, left)
-        return round_, True
+        self._settle(key, round_, left, encoded)
+        return True
 
-    def _publish_objects(self, key: ReplicaKey, round_id: RoundId) -> JournalRecord:
-        """Let git see the round's objects."""
+    def _publish_objects(self, key: ReplicaKey, round_id: RoundId) -> tuple[str, bytes]:
+        """Let git see the round's objects; as `read_encoded`."""
         journal = self._layout.journal(key)
-        record = read_record(journal, round_id)
-        if record is None:
+        found = read_encoded(journal, round_id)
+        if found is None:
             raise Corrupt("round is not in the journal", round=round_id, repository=key.repository)
-        if record.pack_id:
-            publish_pack(journal, record, self._layout.objects(key) / "pack")
+        if pack_id := found[0]:
+            move_pack(f"{journal}/{round_id}", self._layout.packs(key), pack_id)
         self._step(APPLY_OBJECTS)
-        return record
+        return found
 
-    def _settle(self, key: ReplicaKey, round_: Round, edits: Sequence[RefEdit]) -> None:
+    def _settle(self, key: ReplicaKey, round_: Round, edits: Sequence[RefEdit], encoded: bytes = b"") -> None:
         sync_loose(self._layout.repository(key), edits)
         for edit in round_.edits:
             if edit.name == HEAD:
                 write_symbolic(self._layout.repository(key), HEAD, edit.new)
         self._step(APPLY_HEAD)
-        self._record(key, round_)
+        self._record(key, round_, encoded)
 
-    def _record(self, key: ReplicaKey, round_: Round) -> None:
-        self._replicas.history(key).append(round_)
+    def _record(self, key: ReplicaKey, round_: Round, encoded: bytes = b"") -> None:
+        self._replicas.history(key).append(round_, encoded)
         self._step(APPLY_HISTORY)
         drop_applied(self._layout.journal(key), round_.round_id)
         self._step(APPLY_JOURNAL)

@@ -64,7 +64,7 @@ class GitUpkeep:
         """The replica's own packs."""
         if await self._replicas.load(key) is None:
             raise RepositoryNotFound("replica is not on this node", repository=key.repository)
-        return await on_disk(_list_packs, self._replicas.layout.objects(key) / "pack")
+        return await on_disk(_list_packs, self._replicas.layout.packs(key))
 
     async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts]) -> UpkeepReport:
         """Make one pack of several."""
@@ -99,7 +99,7 @@ class GitUpkeep:
         """Make one pack of several, in `place`, and put it in theirs; those that are gone."""
         made = await self._pack(key, place, names, has_deltas=has_deltas)
         old = [name for name in names if name != made]
-        indexes = [self._replicas.layout.objects(key) / "pack" / f"{name}.idx" for name in old]
+        indexes = [self._replicas.layout.packs(key) / f"{name}.idx" for name in old]
         missing = await on_disk(first_missing, place / f"{made}.idx", indexes, HASH_BYTES[object_format])
         if missing:
             raise Corrupt("the combined pack lacks an object; nothing was removed", oid=missing, pack=made)
@@ -126,7 +126,7 @@ class GitUpkeep:
         stdin = "".join(f"{name}.pack\n" for name in names).encode()
         objects = self._replicas.new_check(key)
         try:
-            await on_disk(_link_packs, self._replicas.layout.objects(key) / "pack", names, objects / "pack")
+            await on_disk(_link_packs, self._replicas.layout.packs(key), names, objects / "pack")
             said = await self._run(key, args, stdin, COMBINE_MS, GIT_OBJECT_DIRECTORY=str(objects))
         finally:
             self._replicas.end_workshop(objects)

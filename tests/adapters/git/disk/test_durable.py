@@ -340,7 +340,7 @@ async def test_a_start_goes_on_with_the_pack_of_a_round_that_was_half_moved_in(g
         await stores.store.apply(round_)
     (promised,) = packs.iterdir()
     graphs = git_disk.repository(KEY) / "objects" / "info" / "commit-graphs"
-    graphs.mkdir()
+    graphs.mkdir(parents=True)
     (graphs / "commit-graph-chain.lock").touch()
     stores = git_disk.open()
     await stores.store.purge(KEY)

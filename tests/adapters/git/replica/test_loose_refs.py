@@ -45,7 +45,7 @@ class Repository:
         (self.index,) = path.glob("objects/pack/*.idx")
 
     def write(self, *edits: RefEdit) -> bool:
-        return write_loose_refs(self.path, self.object_format, edits, self.index)
+        return write_loose_refs(self.path, self.object_format, edits, str(self.index.with_suffix("")))
 
     def by_git(self, *edits: RefEdit) -> bool:
         """The same by git; whether it did it."""

@@ -19,7 +19,7 @@ NAMES = ["a", "a/b", "a/b/c", "a/d", "b", "b-", "x/y", "x/z", "x.y", "\u00fc", "
 
 
 def together(repository: Repository, *edits: RefEdit) -> bool:
-    left = write_together(repository.path, repository.object_format, edits, repository.index)
+    left = write_together(repository.path, repository.object_format, edits, str(repository.index.with_suffix("")))
     if left is not None:
         sync_loose(repository.path, left)
     return left is not None

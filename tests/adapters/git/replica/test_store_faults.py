@@ -17,7 +17,8 @@ from meshnode.base.ids import HEAD, RefName, RefValue, symbolic
 from meshnode.core.round import WriteKind
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Change
-from meshnode.git.disk.files import disk_errors, finish_once_begun, on_disk, write_durable
+from meshnode.git.disk.files import disk_errors, on_disk, write_durable
+from meshnode.git.disk.threads import finish_once_begun
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
 from meshnode.git.replica.stores import APPLY_OBJECTS, APPLY_REFS, PREPARE_OBJECTS
@@ -122,16 +123,16 @@ async def test_a_replica_that_may_not_be_read_is_there_and_says_why(
     await created(git_disk.open())
     stores = git_disk.open()
 
-    def deny(what: Callable[[Path], object]) -> Callable[[Path], object]:
-        def denied(path: Path) -> object:
-            if KEY.repository in path.parts:
+    def deny(what: Callable[..., object]) -> Callable[..., object]:
+        def denied(path: Path | str, *args: object, **kwargs: object) -> object:
+            if f"{KEY.repository}/" in str(path):
                 raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), str(path))
-            return what(path)
+            return what(path, *args, **kwargs)
 
         return denied
 
-    monkeypatch.setattr(Path, "exists", deny(Path.exists))
-    monkeypatch.setattr(Path, "read_bytes", deny(Path.read_bytes))
+    monkeypatch.setattr(os, "stat", deny(os.stat))
+    monkeypatch.setattr(os, "open", deny(os.open))
     assert await stores.store.list_replicas() == [KEY]
     with pytest.raises(MeshError, match="file operation failed") as told:
         await stores.store.load(KEY)
