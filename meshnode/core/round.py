@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sized
 from dataclasses import replace
 from enum import Enum
-from typing import Final
+from typing import Final, NamedTuple
 
 from meshnode.base.ids import (
     Generation,
@@ -51,9 +51,8 @@ class WriteKind(Enum):
     DELETE = "delete"
 
 
-@dataclass(frozen=True, slots=True)
-class ReplicaKey:
-    """Where a replica lives on its node's disk, for good."""
+class ReplicaKey(NamedTuple):
+    """Where a replica lives on its node's disk, for good. A tuple, since a write looks it up some hundred times."""
 
     home: PartitionId
     """The partition that the repository's fork root was created in. Its family may live in another one since (ADR 19);

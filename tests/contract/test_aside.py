@@ -144,7 +144,7 @@ async def test_forks_find_their_objects_wherever_their_parent_is(
         await write(stores, fork, create)
         await stores.store.set_aside(KEY, "testing")
     else:
-        other = Writes(replace(KEY, repository="c" * 32))  # type: ignore[arg-type]
+        other = Writes(KEY._replace(repository="c" * 32))  # type: ignore[arg-type]
         await write(stores, other, other.create(fork_parent=KEY.repository, fork_generation=writes.base[0]))
         await stores.store.set_aside(KEY, "testing")
         await stores.store.replace(state, writes.refs, None)

@@ -784,7 +784,7 @@ async def test_objects_are_sent_to_those_who_do_not_have_them(disk: Disk) -> Non
     with pytest.raises(NotFound):
         await all_bytes(stores, KEY, [unknown], [])
     with pytest.raises((NotFound, RepositoryNotFound)):
-        await all_bytes(stores, replace(KEY, repository=RepositoryId("c" * 32)), [objects.first], [])
+        await all_bytes(stores, KEY._replace(repository=RepositoryId("c" * 32)), [objects.first], [])
 
 
 async def test_quarantines_do_not_survive_a_restart(disk: Disk) -> None:

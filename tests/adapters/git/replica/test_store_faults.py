@@ -7,7 +7,6 @@ import errno
 import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -308,7 +307,7 @@ def test_a_file_that_cannot_be_written_leaves_the_old_one(tmp_path: Path) -> Non
 
 def test_snapshots_in_memory_are_bounded_by_their_references() -> None:
     cache = SnapshotCache(refs_max=5)
-    keys = [replace(KEY, repository=digit * 32) for digit in "abc"]  # type: ignore[arg-type]
+    keys = [KEY._replace(repository=digit * 32) for digit in "abc"]  # type: ignore[arg-type]
     two = snapshot_of(1, {HEAD: symbolic(MAIN), MAIN: "1" * 40}, {}, "sha1")  # type: ignore[arg-type,dict-item]
     cache.put(keys[0], two)
     cache.put(keys[1], two)
