@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Hashable
-from contextlib import asynccontextmanager
+from collections.abc import Hashable
+from contextlib import AbstractAsyncContextManager
 from typing import Final
 
 from meshnode.base.errors import Overloaded
@@ -18,41 +18,67 @@ class KeyedLocks:
 
     def __init__(self, limits: LimitSettings | None = None) -> None:
         """With `limits`, their queue bounds how many wait for one key, and how long; without, nothing does."""
-        self._locks: dict[Hashable, asyncio.Lock] = {}
-        self._users: dict[Hashable, int] = {}
+        self._locks: dict[Hashable, _CountedLock] = {}
         self._limits = limits
 
-    @asynccontextmanager
-    async def hold(self, key: Hashable) -> AsyncIterator[None]:
+    def hold(self, key: Hashable) -> AbstractAsyncContextManager[None]:
         """Hold the key's lock.
 
         Raises:
             Overloaded: too many wait already, or the wait took too long; nothing was done.
         """
-        users = self._users.get(key, 0)
-        limits = self._limits
-        if limits is not None and users > limits.queue_per_repository:
-            raise Overloaded("too many writes wait for this repository", retry_after_ms=RETRY_AFTER_MS, waiting=users)
-        lock = self._locks.setdefault(key, asyncio.Lock())
-        self._users[key] = users + 1
-        try:
-            try:
-                async with asyncio.timeout(None if limits is None else limits.queue_wait_ms / 1000):
-                    await lock.acquire()
-            except TimeoutError as error:
-                raise Overloaded(
-                    "waited too long for the repository's write slot", retry_after_ms=RETRY_AFTER_MS
-                ) from error
-            try:
-                yield
-            finally:
-                lock.release()
-        finally:
-            self._users[key] -= 1
-            if not self._users[key]:
-                del self._users[key]
-                del self._locks[key]
+        return _Holding(self._locks, key, self._limits)
 
     def waiting(self) -> int:
         """How many hold or wait, over all keys."""
-        return sum(self._users.values())
+        return sum(lock.users for lock in self._locks.values())
+
+
+class _CountedLock(asyncio.Lock):
+    users = 0
+    """How many hold it or wait for it."""
+
+
+class _Holding:
+    """One turn at a lock. A write takes a dozen, nearly all of them free: those cost neither a generator nor a timer."""
+
+    __slots__ = ("_key", "_limits", "_locks")
+
+    def __init__(self, locks: dict[Hashable, _CountedLock], key: Hashable, limits: LimitSettings | None) -> None:
+        self._locks = locks
+        self._key = key
+        self._limits = limits
+
+    async def __aenter__(self) -> None:
+        lock = self._locks.get(self._key)
+        limits = None if lock is None else self._limits
+        if lock is None:
+            lock = self._locks[self._key] = _CountedLock()
+        elif limits is not None and lock.users > limits.queue_per_repository:
+            raise Overloaded(
+                "too many writes wait for this repository", retry_after_ms=RETRY_AFTER_MS, waiting=lock.users
+            )
+        lock.users += 1
+        try:
+            await (lock.acquire() if limits is None else _acquire_within(lock, limits.queue_wait_ms))
+        except BaseException:
+            self._leave(lock)
+            raise
+
+    async def __aexit__(self, *_: object) -> None:
+        lock = self._locks[self._key]
+        lock.release()
+        self._leave(lock)
+
+    def _leave(self, lock: _CountedLock) -> None:
+        lock.users -= 1
+        if not lock.users:
+            del self._locks[self._key]
+
+
+async def _acquire_within(lock: asyncio.Lock, time_ms: int) -> None:
+    try:
+        async with asyncio.timeout(time_ms / 1000):
+            await lock.acquire()
+    except TimeoutError as error:
+        raise Overloaded("waited too long for the repository's write slot", retry_after_ms=RETRY_AFTER_MS) from error

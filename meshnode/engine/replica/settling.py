@@ -69,6 +69,8 @@ class Settling:
             MeshError: it cannot be done now.
         """
         state = await self.load(key)
+        if state is not None and not state.prepared and state.round_id == record.round_id:
+            return state
         time_ms += 0 if state is None else sum(waiting.extra_ms for waiting in state.prepared)
         try:
             async with asyncio.timeout(time_ms / 1_000):

@@ -103,7 +103,7 @@ class Shipment:
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        ending = [task for node, task in self._tasks.items() if node not in self._let]
+        ending = [task for node, task in self._tasks.items() if node not in self._let and not task.done()]
         for task in ending:
             task.cancel()
         await self._group.__aexit__(None, None, None)
