@@ -13,7 +13,8 @@ Source: docs/adr/0016-read-replicas.md.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import field
 from typing import Final
 
 from meshnode.base.errors import Fenced, OutcomeUnknown, ReplicaBehind
@@ -54,11 +55,17 @@ class InitialPlacements:
     membership: ClusterMembership
     orders: MoveOrders
     records: PartitionRecords
+    _drawn_of: Mapping[PartitionId, Partition] | None = field(default=None, init=False)
+    _lots: Sequence[Partition] = field(default=(), init=False)
+    """Those of `_drawn_of` that a place is drawn in."""
 
     def draw(self) -> InitialPlacement:
         """A place in a partition that this node keeps a replica of, so that it can lead the create. Raises ReplicaBehind."""
-        mine = self._mine()
-        found = self._choose([one for one in mine if one.factor is None] or mine)
+        partitions = self.membership.partitions()
+        if partitions is not self._drawn_of:  # they are replaced as a whole; there are hundreds, and they seldom change
+            mine = self._mine()
+            self._drawn_of, self._lots = partitions, [one for one in mine if one.factor is None] or mine
+        found = self._choose(self._lots)
         if found is None:
             raise ReplicaBehind("this node keeps no partition to create a repository in", node=self.site.own)
         return found
@@ -110,7 +117,7 @@ class InitialPlacements:
 
     def _missing(self, partitions: Sequence[Partition]) -> set[NodeId]:
         """Other nodes with replicas of these partitions that take no work just now."""
-        others = {node for one in partitions for node in one.replicas if node != self.site.own}
+        others = set().union(*{one.replicas for one in partitions}) - {self.site.own}
         return {node for node in others if not self.membership.takes_work(node) or self.membership.is_suspect(node)}
 
     async def _reserve(self, factor: int) -> PartitionId:
