@@ -180,11 +180,10 @@ class CatalogFile:
             pass
 
     def _holds(self, compares: Sequence[Compare]) -> bool:
-        for compare in compares:
-            row = self._connection.execute("SELECT revision FROM entries WHERE key = ?", (compare.key,)).fetchone()
-            if (0 if row is None else row[0]) != compare.revision:
-                return False
-        return True
+        keys = [compare.key for compare in compares]
+        statement = f"SELECT key, revision FROM entries WHERE key IN ({', '.join('?' * len(keys))})"  # noqa: S608 - marks
+        found = dict(self._connection.execute(statement, keys).fetchall())
+        return all(found.get(compare.key, 0) == compare.revision for compare in compares)
 
     def _apply(self, writes: Sequence[Put | Delete]) -> int:
         (revision,) = self._connection.execute("SELECT revision FROM state").fetchone()
