@@ -42,6 +42,7 @@ CONTEXT: Final[dict[str, ContextVar[str]]] = {
 }
 
 _SHORT: Final = 80
+_AS_THEY_ARE: Final = frozenset({int, bool, type(None)})
 _FIXED: Final = frozenset({"time", "level", "logger", "event", "traceback"})
 """What a field cannot pass for; it gets an underscore."""
 
@@ -119,9 +120,7 @@ class JsonFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         """The record as one line of JSON, secrets taken out."""
         line: dict[str, Any] = {
-            "time": datetime.fromtimestamp(record.created, UTC)
-            .isoformat(timespec="milliseconds")
-            .replace("+00:00", "Z"),
+            "time": f"{_second(int(record.created))}.{int(record.created % 1 * 1_000):03}Z",
             "level": record.levelname.lower(),
             "logger": record.name,
             "event": _event(record),
@@ -133,7 +132,11 @@ class JsonFormatter(logging.Formatter):
         extra = {name: value for name, value in vars(record).items() if name not in _STANDARD}
         fields = getattr(record, "fields", None)
         for name, value in {**extra, **(fields if isinstance(fields, Mapping) else {})}.items():
-            plain = _short_text(name, value) if type(value) is str and len(value) <= _SHORT else _plain(name, value)
+            kind = type(value)
+            if kind in _AS_THEY_ARE:
+                plain = value
+            else:
+                plain = _short_text(name, value) if kind is str and len(value) <= _SHORT else _plain(name, value)
             line[f"{name}_" if name in _FIXED else name] = plain
         if record.exc_info and record.exc_info[0] is not None:
             line["traceback"] = redact(self.formatException(record.exc_info))[-8 * FIELD_CHARACTERS_MAX :]
@@ -218,6 +221,7 @@ def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = No
     root.setLevel(max(LEVELS[level], logging.WARNING))  # libraries: only what went wrong
     logging.getLogger(ROOT).setLevel(LEVELS[level])
     logging.captureWarnings(capture=True)
+    logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False  # which no line shows
     return handler
 
 
@@ -229,6 +233,11 @@ def close_logging() -> None:
             root.removeHandler(handler)
             handler.close()
     logging.captureWarnings(capture=False)
+
+
+@lru_cache(2)
+def _second(since_1970_s: int) -> str:
+    return f"{datetime.fromtimestamp(since_1970_s, UTC):%Y-%m-%dT%H:%M:%S}"
 
 
 @lru_cache(1_024)
@@ -251,9 +260,13 @@ def _plain(name: str, value: object) -> object:
     return redact(_text(value), name=name)
 
 
+def _name(event: str) -> str:
+    return _short_text("", event) if len(event) <= _SHORT else _text(event)
+
+
 def _event(record: logging.LogRecord) -> str:
     try:
-        return _text(record.getMessage())
+        return _name(record.msg) if type(record.msg) is str and not record.args else _text(record.getMessage())
     except (TypeError, ValueError):  # a library's arguments do not fit its format
         return _text(record.msg)
 
