@@ -3,8 +3,8 @@
     push -> is a call to that node under way for the repository?  no:  it goes at once
                                                                   yes: it waits, and all that waited go in the next one
 
-A signature costs as much as all else that a node does for a small push that another one leads. Nobody waits for company: the
-first two go as they come. Implements `RemoteTransport.receive_small_pack`.
+A signature costs as much as all else that a node does for a small push that another one leads. One that is alone goes as it comes;
+those that meet wait for more while this node is busy. Implements `RemoteTransport.receive_small_pack`.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from typing import Final
 import grpc
 
 from meshnode.auth.answers import CallFailed
+from meshnode.base.company import CompanyWait
 from meshnode.base.errors import InvalidRequest, MeshError, OutcomeUnknown
 from meshnode.base.ids import NodeId, RepositoryName, parse_node_id
 from meshnode.config import LimitSettings
@@ -33,6 +34,9 @@ from meshnode.wire.transport import SMALL_PACKS_MAX
 METHOD: Final = "/mesh.v1.TransportService/ReceiveSmallPacks"
 CALLS_MAX: Final = 2
 """Most calls under way for one repository: while one is being written, the next one gathers."""
+TURNS: Final = 30
+GATHER_MS_MAX: Final = 60
+"""How long pushes that have met wait for more (`base/company.py`)."""
 BYTES_MAX: Final = 2 << 20
 """Most bytes of packs in one call."""
 
@@ -58,6 +62,9 @@ class SmallPacks:
         self._header = header
         self._waiting: dict[Line, list[_Push]] = {}
         self._calls: dict[Line, int] = {}
+        self._beginning: set[Line] = set()
+        """Lines with a call that has not taken its pushes yet."""
+        self._wait = CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX)
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def receive(self, node: NodeId, request: TransportRequest, data: bytes) -> TransportReply:
@@ -70,13 +77,24 @@ class SmallPacks:
         return _reply_of(await push.report, node)
 
     def _send_next(self, line: Line) -> None:
-        """Begin a call with all that wait, unless enough are under way."""
-        waiting = [push for push in self._waiting.pop(line, ()) if not push.report.done()]
-        if waiting and self._calls.get(line, 0) >= CALLS_MAX:
-            self._waiting[line] = waiting
+        """Begin a call for all that wait, unless enough are under way or one is about to take them."""
+        calls = self._calls.get(line, 0)
+        if line not in self._waiting or line in self._beginning or calls >= CALLS_MAX:
             return
-        if not waiting:
-            return
+        self._beginning.add(line)
+        self._calls[line] = calls + 1
+        task = asyncio.create_task(self._call(line), name=f"small-packs-{line[0]}")
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _take(self, line: Line) -> list[_Push]:
+        """The pushes of the next call."""
+        try:
+            if (self._calls[line] > 1 or len(self._waiting[line]) > 1) and (wait_ms := self._wait.begin_ms()):
+                await asyncio.sleep(wait_ms / 1_000)
+        finally:
+            self._beginning.remove(line)
+        waiting = [push for push in self._waiting.pop(line) if not push.report.done()]
         together: list[_Push] = []
         size = 0
         for push in waiting[:SMALL_PACKS_MAX]:
@@ -86,15 +104,15 @@ class SmallPacks:
             together.append(push)
         if rest := waiting[len(together) :]:
             self._waiting[line] = rest
-        self._calls[line] = self._calls.get(line, 0) + 1
-        task = asyncio.create_task(self._call(line, together), name=f"small-packs-{line[0]}")
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+            self._send_next(line)
+        return together
 
-    async def _call(self, line: Line, pushes: Sequence[_Push]) -> None:
+    async def _call(self, line: Line) -> None:
         node, _ = line
+        pushes: list[_Push] = []
         try:
-            reports = await self._ask(node, [push.message for push in pushes])
+            pushes = await self._take(line)
+            reports = await self._ask(node, [push.message for push in pushes]) if pushes else []
             for push, report in zip(pushes, reports, strict=True):
                 if not push.report.done():
                     push.report.set_result(report)
@@ -102,7 +120,7 @@ class SmallPacks:
             for push in pushes:
                 _fail(push, error.copy())
         except BaseException:
-            for push in pushes:
+            for push in pushes or self._waiting.pop(line, []):
                 push.report.cancel()
             raise
         finally:

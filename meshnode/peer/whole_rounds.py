@@ -6,7 +6,7 @@
                  repository is written again and again. Its next round makes the word needless, since a participant applies what
                  it builds on
 
-A signed call costs as much as all else that a node does for a small round, so a busy node makes few of them. A vote that takes long
+A signed call costs as much as all else that a node does for a small round, so a busy node makes few of them (`gathering.py`). A vote that takes long
 keeps no other round waiting: it is asked for again, in a call of its own.
 """
 
@@ -25,6 +25,7 @@ from meshnode.base.lru import LruCache
 from meshnode.base.moving_median import MovingMedian
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey, Round
+from meshnode.peer.gathering import Gathering
 from meshnode.ports import StagePrepare, Vote
 from meshnode.telemetry.logs import CONTEXT
 from meshnode.v1 import replication_pb2 as pb
@@ -83,6 +84,8 @@ class _Line:
     """What waits for one node."""
 
     rounds: list[_Round] = field(default_factory=list)
+    held: list[_Round] = field(default_factory=list)
+    """Rounds that wait for company (`gathering.py`)."""
     published: list[_Published] = field(default_factory=list)
     calls: set[asyncio.Task[None]] = field(default_factory=set)
     """Calls under way."""
@@ -97,12 +100,12 @@ class _Line:
     usual: MovingMedian = field(default_factory=MovingMedian)
     """How long calls with rounds take."""
 
-    def add(self, round_: _Round) -> None:
+    def add(self, round_: _Round, *, is_held: bool) -> None:
         """Have a round wait."""
         now_s = asyncio.get_running_loop().time()
         self.is_busy = now_s - self.last_s <= SUCCESSOR_MS / 1_000
         self.last_s = now_s
-        self.rounds.append(round_)
+        (self.held if is_held else self.rounds).append(round_)
 
     def wait_until(self, due_s: float, then: Callable[[], None]) -> None:
         """Have `then` called at `due_s` of the loop's clock, or before."""
@@ -125,6 +128,7 @@ class WholeRounds:
     def __init__(self, call: Call) -> None:
         self._call = call
         self._lines: dict[NodeId, _Line] = {}
+        self._gathering = Gathering(self._let_go)
         self._last: LruCache[RepositoryId, tuple[RoundId, float, bool]] = LruCache(REPOSITORIES_MAX)
         """The last round of each repository, when it went out, and whether it followed soon after the one before."""
 
@@ -133,12 +137,20 @@ class WholeRounds:
         round_ = _Round(stage, whole_message(stage, CONTEXT["request_id"].get()))
         self._note(stage.round)
         line = self._lines.setdefault(node, _Line())
-        line.add(round_)
-        self._send(node, line)
+        line.add(round_, is_held=self._gathering.enter(stage.round.round_id))
         try:
+            self._send(node, line)
             return await round_.vote
         except _VoteIsSlow:
             return await self._ask_alone(node, round_.message)
+        finally:
+            self._gathering.leave(stage.round.round_id)
+
+    def _let_go(self) -> None:
+        for node, line in self._lines.items():
+            line.rounds += line.held
+            line.held.clear()
+            self._send(node, line)
 
     async def _ask_alone(self, node: NodeId, message: pb.WholeRound) -> Vote:
         """Ask for a slow vote until it is there; whoever leads the round says how long that may take."""
@@ -177,7 +189,7 @@ class WholeRounds:
         line.rounds = [round_ for round_ in line.rounds if not round_.vote.done()]
         if line.awaited is not None or len(line.calls) >= SLOW_CALLS_MAX:
             return
-        if not line.rounds and (line.timer is not None or not line.published):
+        if not line.rounds and (line.timer is not None or line.held or not line.published):
             return
         rounds = _fitting(line.rounds)
         published = line.published[:PUBLISHED_MAX]

@@ -98,6 +98,10 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         """Virtual seconds."""
         return self._now
 
+    def spend(self, time_s: float) -> None:
+        """Let time pass as work on the loop would."""
+        self._now += time_s
+
     def call_at(
         self, when: float, callback: Callable[[*Arguments], object], *args: *Arguments, context: Context | None = None
     ) -> asyncio.TimerHandle:

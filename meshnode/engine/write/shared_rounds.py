@@ -17,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from itertools import chain, zip_longest
 from typing import Final
 
+from meshnode.base.company import CompanyWait
 from meshnode.base.errors import Fenced, MeshError, Overloaded, RepositoryNotFound
 from meshnode.base.ids import HEAD, RefName
 from meshnode.config import LimitSettings
@@ -40,6 +41,9 @@ WRITES_MAX: Final = 128
 """Most writes in one round; `core.round.SHARES_MAX` is what an id can number."""
 ROUND_BYTES_MAX: Final = 8 << 20
 """Most bytes that one round brings."""
+TURNS: Final = 30
+GATHER_MS_MAX: Final = 60
+"""How long writes that have met wait for more (`base/company.py`): those that the last round answered are on their way back."""
 WAITING_MAX: Final = 1_000
 """Most writes that wait for one repository; each holds at most `SMALL_BYTES_MAX`, inflated a megabyte."""
 
@@ -86,6 +90,7 @@ class SharedRounds:
         self._writer = writer
         self._waiting: dict[ReplicaKey, list[SmallWrite]] = {}
         """Writes that wait for their round, for each repository that somebody is at work on."""
+        self._wait = CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX)
         self.at_git: Final = PackAdmission(limits)
         """Places for small packs that git has to look at: they came in without one."""
 
@@ -118,6 +123,8 @@ class SharedRounds:
         """Round after round until nobody waits."""
         try:
             while waiting:
+                if 1 < len(waiting) < WRITES_MAX and (wait_ms := self._wait.begin_ms()):
+                    await self._writer.site.clock.sleep(wait_ms)
                 try:
                     async with self._writer.slots.hold(key):
                         await self._share(key, waiting)

@@ -59,11 +59,18 @@ async def push(remote: GrpcTransport, data: bytes, name: str = "project/repo") -
 async def test_those_that_wait_go_together_and_each_has_its_own_report() -> None:
     leader = Leader()
     async with remote_of(leader) as (remote, site):
-        pushes = [asyncio.ensure_future(push(remote, b"%d" % number)) for number in range(10)]
+
+        async def until_received(count: int) -> None:
+            async with asyncio.timeout(20):
+                while len(leader.received) < count:  # noqa: ASYNC110 - what is waited for has no event
+                    await asyncio.sleep(0.005)
+
+        pushes = []
+        for number in range(10):
+            pushes.append(asyncio.ensure_future(push(remote, b"%d" % number)))
+            await until_received(min(number + 1, CALLS_MAX))
         other = asyncio.ensure_future(push(remote, b"elsewhere", "another/one"))
-        async with asyncio.timeout(20):
-            while len(leader.received) < CALLS_MAX + 1:  # noqa: ASYNC110 - what is waited for has no event
-                await asyncio.sleep(0.005)
+        await until_received(CALLS_MAX + 1)
         assert len(leader.received) == CALLS_MAX + 1, "the others wait here"
         leader.may_answer.set()
         assert await asyncio.gather(*pushes) == [(b"had %d" % number, 43) for number in range(10)]

@@ -1,0 +1,32 @@
+"""Says how long work may wait for more of its kind at no cost: for as long as the processor is busy with other things anyway.
+
+The wait is counted in turns of the event loop. One that has time to spare takes microseconds for each; one that has none a millisecond or
+two, and so every request that it serves is slow. How long other nodes or disks take does not come into it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Final
+
+_FADING: Final = 0.8
+"""What the turns before count for after the next one."""
+
+
+class CompanyWait:
+    """So many turns, as long as they took of late, up to a limit."""
+
+    def __init__(self, *, turns: int, time_ms_max: int) -> None:
+        self._turns = turns
+        self._time_ms_max = time_ms_max
+        self._usual_ms = 0.0
+
+    def begin_ms(self) -> int:
+        """The length of a wait that begins now; this turn is timed for later ones."""
+        loop = asyncio.get_running_loop()
+        loop.call_soon(self._note, loop.time())
+        return min(int(self._usual_ms), self._time_ms_max)
+
+    def _note(self, since_s: float) -> None:
+        turns_ms = self._turns * 1_000 * (asyncio.get_running_loop().time() - since_s)
+        self._usual_ms = _FADING * self._usual_ms + (1 - _FADING) * min(turns_ms, 2 * self._time_ms_max)

@@ -1,0 +1,63 @@
+"""Says whether a round goes to the other nodes now, or with those that come in the next moments.
+
+    a round that is alone     goes
+    one that meets another    goes, and begins a wait for company (`base/company.py`)
+    those that come in it     go at its end, which begins the next one
+
+A signed call costs as much as two small rounds do. Where work queues for the processor, a round that waits for others loses less than
+all of them gain. What is said of a round holds for all nodes: else its last vote would come a wait after its quorum.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from typing import Final
+
+from meshnode.base.company import CompanyWait
+from meshnode.base.ids import RoundId
+
+TURNS: Final = 60
+"""A third of those that a write takes on a busy node."""
+GATHER_MS_MAX: Final = 250
+
+
+class Gathering:
+    """The rounds of one node that want votes."""
+
+    def __init__(self, on_end: Callable[[], None]) -> None:
+        """`on_end` is called when those that were held may go."""
+        self._on_end = on_end
+        self._wait = CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX)
+        self._votes: Counter[RoundId] = Counter()
+        """How many votes each round waits for."""
+        self._held: set[RoundId] = set()
+        self._is_waiting = False
+
+    def enter(self, round_id: RoundId) -> bool:
+        """Note that a round wants a node's vote, until `leave`; whether it is held."""
+        self._votes[round_id] += 1
+        if self._votes[round_id] == 1:
+            if self._is_waiting:
+                self._held.add(round_id)
+            elif len(self._votes) > 1:
+                self._begin()
+        return round_id in self._held
+
+    def leave(self, round_id: RoundId) -> None:
+        """Note that a vote has come, or is not wanted any more."""
+        self._votes[round_id] -= 1
+        if not self._votes[round_id]:
+            del self._votes[round_id]
+
+    def _begin(self) -> None:
+        if wait_ms := self._wait.begin_ms():
+            self._is_waiting = True
+            asyncio.get_running_loop().call_later(wait_ms / 1_000, self._end)
+
+    def _end(self) -> None:
+        held, self._held, self._is_waiting = self._held, set(), False
+        if len(held) > 1:
+            self._begin()
+        self._on_end()

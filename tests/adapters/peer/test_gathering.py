@@ -1,0 +1,74 @@
+"""Rounds wait for each other only where their node has no time to spare, never for long, and reach all nodes together."""
+
+import asyncio
+from collections import Counter
+
+from meshnode.base.ids import NodeId
+from meshnode.peer.gathering import GATHER_MS_MAX
+from meshnode.peer.whole_rounds import WholeRounds
+from meshnode.v1 import replication_pb2 as pb
+from meshnode.wire.whole_rounds import result_message
+from tests.adapters.peer.test_whole_rounds import GRANTED, stage
+from tests.sim.virtual_time import run_virtual
+
+CALL_S = {NodeId("n2"): 0.010, NodeId("n3"): 0.017}
+WRITES = 40
+
+
+def write(writers, turn_s):
+    """Each writer has both nodes vote, again and again, on a loop whose turns take so long: calls, and the waits for votes."""
+    calls, waits = Counter(), []
+
+    async def call(node, body):
+        calls[node] += 1
+        await asyncio.sleep(CALL_S[node])
+        results = [result_message(GRANTED) for _ in pb.PrepareWholeRequest.FromString(body).rounds]
+        return pb.PrepareWholeResponse(results=results).SerializeToString()
+
+    async def story():
+        loop, rounds = asyncio.get_running_loop(), WholeRounds(call)
+
+        def work():
+            nonlocal working
+            loop.spend(turn_s)
+            working = loop.call_soon(work)
+
+        async def vote(node, round_):
+            began_s = loop.time()
+            await rounds.prepare(node, round_)
+            return loop.time() - began_s
+
+        async def writer(number):
+            for count in range(WRITES):
+                await asyncio.sleep(0.003 * number)
+                waits.append(await asyncio.gather(*(vote(node, stage(number * WRITES + count)) for node in CALL_S)))
+
+        working = loop.call_soon(work if turn_s else int)
+        await asyncio.gather(*map(writer, range(writers)))
+        working.cancel()
+
+    run_virtual(story())
+    return calls, waits
+
+
+def test_a_node_with_time_to_spare_has_a_round_wait_for_the_call_before_it_only():
+    _, waits = write(16, 0)
+    assert max(map(max, waits)) < 2 * max(CALL_S.values()) + 0.001
+
+
+def test_a_round_that_is_alone_waits_for_nothing_however_busy_its_node_is():
+    calls, waits = write(1, 0.002)
+    assert set(calls.values()) == {WRITES}
+    assert max(map(max, waits)) < 0.04
+
+
+def test_a_busy_node_makes_few_calls_and_those_to_all_nodes_together():
+    """Else the second vote would come so long after the first that its replica were left out."""
+    calls, waits = write(16, 0.002)
+    assert max(calls.values()) < 2 * WRITES
+    assert max(abs(one - other) for one, other in waits) < 0.04
+
+
+def test_no_round_gathers_for_longer_than_the_limit():
+    _, waits = write(16, 0.02)
+    assert max(map(max, waits)) < GATHER_MS_MAX / 1_000 + 15 * 0.02
