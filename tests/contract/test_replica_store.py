@@ -77,7 +77,7 @@ async def test_a_created_repository_has_its_head_and_nothing_else(disk: Disk) ->
 
 async def test_replicas_are_listed_by_their_homes(disk: Disk) -> None:
     stores = disk.open()
-    other = replace(FORK, home=KEY.home + 1)
+    other = FORK._replace(home=KEY.home + 1)
     for key in (other, KEY):
         await stores.store.prepare(Writes(key).create())
 
