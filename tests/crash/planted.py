@@ -9,21 +9,21 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from meshnode.core.round import ReplicaKey, Round
+from meshnode.core.round import ReplicaKey, Round, decode_round
 from meshnode.git.disk.layout import Layout
-from meshnode.git.replica import store
+from meshnode.git.replica import round_steps, store
 from meshnode.git.replica.journal import JournalRecord, drop_record, move_pack, pack_id_of, take_pack, write_record
-from meshnode.git.replica.store import GitReplicaStore
+from meshnode.git.replica.round_steps import RoundSteps
 
 
 def vote_before_the_record() -> None:
     """The journal record is written when the round is applied, not before the vote."""
-    publish_objects = GitReplicaStore._publish_objects
+    publish_objects = RoundSteps._publish_objects
 
-    def keep(self: GitReplicaStore, round_: Round, directory: Path) -> None:
+    def keep(self: RoundSteps, round_: Round, directory: Path) -> None:
         take_pack(self._replicas.quarantine(round_.key, round_.round_id), directory, round_)
 
-    def publish(self: GitReplicaStore, key: ReplicaKey, round_id: Any) -> JournalRecord:
+    def publish(self: RoundSteps, key: ReplicaKey, round_id: Any) -> tuple[str, bytes]:
         journal = self._layout.journal(key)
         state = self._replicas._states.peek(key)
         assert state is not None
@@ -31,7 +31,7 @@ def vote_before_the_record() -> None:
         write_record(journal, JournalRecord(round_, pack_id_of(journal / f"{round_id}.idx", round_.object_format)))
         return publish_objects(self, key, round_id)
 
-    _put(GitReplicaStore, _keep_round=keep, _publish_objects=publish)
+    _put(RoundSteps, _keep_round=keep, _publish_objects=publish)
 
 
 def objects_before_the_publish() -> None:
@@ -42,46 +42,46 @@ def objects_before_the_publish() -> None:
         move_pack(directory / round_.round_id, directory.parents[1] / "objects" / "pack", pack_id)
         return pack_id
 
-    _put(store, take_pack=eager)
+    _put(round_steps, take_pack=eager)
 
 
 def references_before_the_publish() -> None:
     """References move with the vote."""
-    journal = GitReplicaStore._journal
+    journal = RoundSteps.journal
 
-    def eager(self: GitReplicaStore, round_: Round, directory: Path) -> None:
+    def eager(self: RoundSteps, round_: Round, directory: Path) -> None:
         journal(self, round_, directory)
         git_dir = self._layout.repository(round_.key)
         for edit in round_.edits:
             (git_dir / edit.name).parent.mkdir(parents=True, exist_ok=True)
             (git_dir / edit.name).write_text(f"{edit.new}\n")
 
-    _put(GitReplicaStore, _journal=eager)
+    _put(RoundSteps, journal=eager)
 
 
 def history_before_references() -> None:
     """The replica says that it applied the round, then applies it."""
-    publish_objects = GitReplicaStore._publish_objects
+    publish_objects = RoundSteps._publish_objects
 
-    def early(self: GitReplicaStore, key: ReplicaKey, round_id: Any) -> JournalRecord:
+    def early(self: RoundSteps, key: ReplicaKey, round_id: Any) -> tuple[str, bytes]:
         record = publish_objects(self, key, round_id)
-        self._replicas.history(key).append(record.round)
+        self._replicas.history(key).append(decode_round(record[1]))
         return record
 
-    def late(self: GitReplicaStore, key: ReplicaKey, round_: Round) -> None:
+    def late(self: RoundSteps, key: ReplicaKey, round_: Round, _encoded: bytes = b"") -> None:
         drop_record(self._layout.journal(key), round_.round_id)
 
-    _put(GitReplicaStore, _publish_objects=early, _record=late)
+    _put(RoundSteps, _publish_objects=early, record=late)
 
 
 def record_gone_before_the_history() -> None:
     """The journal forgets the round before the history has it."""
 
-    def swapped(self: GitReplicaStore, key: ReplicaKey, round_: Round) -> None:
+    def swapped(self: RoundSteps, key: ReplicaKey, round_: Round, _encoded: bytes = b"") -> None:
         drop_record(self._layout.journal(key), round_.round_id)
         self._replicas.history(key).append(round_)
 
-    _put(GitReplicaStore, _record=swapped)
+    _put(RoundSteps, record=swapped)
 
 
 def a_start_that_tidies_nothing() -> None:

@@ -1,14 +1,6 @@
-"""Replicas on this node's disk: the durable steps of a round, each repeatable after a crash behind any of them.
+"""Replicas on this node's disk: every change of one under its lock, brought to its end, and kept in step with memory.
 
-    prepare   pack beside the journal -> journal record                          (the vote may be given)
-    apply     pack where git looks -> references -> HEAD -> history -> journal record away
-
-The history's last line is the replica's position, so its append is what "applied" means. A step that was done
-already is passed over; whatever does not fit is damage and stops the replay.
-
-Cost of a small push, for each replica: four fsyncs to prepare (pack, index, record, directory), four to apply (pack
-directory, reference, its directory, history) and one process, `git update-ref`. The coordinator adds `git
-index-pack` and `git rev-list`.
+What a round does to the files is in `round_steps.py`, what a sync does in `filling.py`.
 """
 
 from __future__ import annotations
@@ -22,39 +14,28 @@ from typing import TypeVar
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvariantViolated, MeshError, Overloaded
-from meshnode.base.ids import HEAD, ObjectId, PartitionId, RefName, RefValue, RoundId, symbolic_target
+from meshnode.base.ids import ObjectId, PartitionId, RefName, RefValue, RoundId, symbolic_target
 from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
-from meshnode.git.disk.durable import Place
-from meshnode.git.disk.files import disk_errors, on_disk, sync_directory, write_durable, write_new
+from meshnode.git.disk.files import disk_errors, on_disk, write_durable
 from meshnode.git.disk.threads import finish_once_begun
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.aside import list_aside, move_aside, put_back, tidy_directories
-from meshnode.git.replica.creation import create_replica
 from meshnode.git.replica.filling import Filling, replace_replica
 from meshnode.git.replica.journal import (
-    JournalRecord,
-    drop_applied,
     drop_record,
     drop_strays,
-    keep_pack,
-    move_pack,
-    read_encoded,
-    take_pack,
-    write_first_record,
-    write_record,
 )
 from meshnode.git.replica.left_locks import remove_left_locks
-from meshnode.git.replica.loose_refs import write_loose_refs
 from meshnode.git.replica.mending import mend_replica
 from meshnode.git.replica.objects import GitPackStore
-from meshnode.git.replica.packed_edits import write_together
-from meshnode.git.replica.quarantine import drop_quarantine, remove_empty_quarantine
-from meshnode.git.replica.refs import remove_all_refs, sync_loose, write_symbolic
+from meshnode.git.replica.quarantine import drop_quarantine
+from meshnode.git.replica.refs import remove_all_refs
 from meshnode.git.replica.removal import remove_deleted, remove_replica, sweep, tidy_after_crash
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.replica_reads import GitReplicaReader
+from meshnode.git.replica.round_steps import RoundSteps
 from meshnode.git.replica.snapshot import snapshot_after
 from meshnode.git.replica.state import (
     check_applicable,
@@ -70,14 +51,8 @@ from meshnode.git.replica.state import (
     without,
 )
 from meshnode.git.replica.stores import (
-    APPLY_HEAD,
-    APPLY_HISTORY,
-    APPLY_JOURNAL,
-    APPLY_OBJECTS,
     APPLY_REFS,
     APPLY_REMOVED,
-    PREPARE_JOURNAL,
-    PREPARE_OBJECTS,
     REBASE_STATE,
     Step,
     Stores,
@@ -141,6 +116,7 @@ class GitReplicaStore:
         self._replicas = replicas
         self._layout = replicas.layout
         self._step = replicas.step
+        self._steps = RoundSteps(replicas)
         self._tidied: set[ReplicaKey] = set()
 
     async def last_run(self) -> LastRun:
@@ -256,59 +232,15 @@ class GitReplicaStore:
             check_preparable(state, parent, round_)
             try:
                 if state is None:
-                    await on_disk(self._create, round_)
+                    await on_disk(self._steps.create, round_)
                 else:
-                    await on_disk(self._journal, round_, self._layout.journal(round_.key))
+                    await on_disk(self._steps.journal, round_, self._layout.journal(round_.key))
             except MeshError:
                 await drop_quarantine(self._replicas, round_.key, round_.round_id)
                 raise
             self._replicas.end_quarantine(round_.key, round_.round_id)
             before = state or state_at_creation(round_)
             self._replicas.remember(replace(before, prepared=in_journal_order((*before.prepared, round_))))
-
-    def _journal(self, round_: Round, directory: Path) -> None:
-        self._replicas.mark(round_.key)
-        try:
-            self._keep_round(round_, directory)
-            sync_directory(directory)
-        except (OSError, MeshError):
-            drop_record(directory, round_.round_id)
-            raise
-        self._empty_quarantine(round_)
-        self._step(PREPARE_JOURNAL)
-
-    def _keep_round(self, round_: Round, directory: Path) -> None:
-        write_record(directory, *self._keep_objects(round_, directory))
-
-    def _keep_objects(self, round_: Round, directory: Place) -> tuple[JournalRecord, list[str]]:
-        """Put a round's objects beside the journal; its record, and the files whose bytes are not durable yet."""
-        whole = self._replicas.held_pack(round_.key, round_.round_id)
-        pack_id = ""
-        unsynced: list[str] = []
-        if round_.has_pack and whole is not None:
-            pack_id, unsynced = whole.fix.pack_id, keep_pack(directory, round_.round_id, whole)
-        elif round_.has_pack:
-            pack_id = take_pack(self._replicas.quarantine(round_.key, round_.round_id), Path(directory), round_)
-        self._step(PREPARE_OBJECTS)
-        return JournalRecord(round_, pack_id), unsynced
-
-    def _empty_quarantine(self, round_: Round) -> None:
-        place = self._replicas.quarantine(round_.key, round_.round_id)
-        if place is not None:
-            remove_empty_quarantine(place)
-
-    def _create(self, round_: Round) -> None:
-        self._replicas.mark(round_.key)
-        create_replica(self._layout, state_at_creation(round_), partial(self._begin_journal, round_))
-        self._empty_quarantine(round_)
-        self._step(PREPARE_JOURNAL)
-
-    def _begin_journal(self, round_: Round, mesh: str) -> Sequence[str]:
-        """Keep the first round. The history is there as well: its name is synced with the others, and not by that round's apply."""
-        write_new(f"{mesh}/history", b"")
-        directory = f"{mesh}/journal"
-        record, unsynced = self._keep_objects(round_, directory)
-        return [*unsynced, write_first_record(directory, record)]
 
     async def _apply(self, round_: Round, *, is_published: bool) -> ReplicaState:
         key = round_.key
@@ -325,58 +257,15 @@ class GitReplicaStore:
                 return await self._delete(state, round_)
             git_dir = self._layout.repository(key)
             journalled = next(one for one in state.prepared if one.round_id == round_.round_id)
-            is_settled = await on_disk(self._publish, journalled)
+            is_settled = await on_disk(self._steps.publish, journalled)
             if not is_settled:
                 edits = await write_edits(self._replicas.commands, git_dir, round_.object_format, round_.edits)
                 self._step(APPLY_REFS)
-                await on_disk(self._settle, key, journalled, edits)
+                await on_disk(self._steps.settle, key, journalled, edits)
             after = state_after(state, round_)
             await self._move_snapshot(round_)
             self._replicas.remember(after)
             return after
-
-    def _publish(self, round_: Round) -> bool:
-        """Let git see the round's objects; where references can be moved without a process, do all that is left, and say so."""
-        key = round_.key
-        pack_id, encoded = self._publish_objects(key, round_.round_id)
-        edits = [edit for edit in round_.edits if edit.name != HEAD]
-        left: Sequence[RefEdit] | None = None if edits else ()
-        if edits and pack_id:
-            pack = f"{self._layout.packs(key)}/pack-{pack_id}"
-            git_dir = self._layout.repository(key)
-            left = write_together(git_dir, round_.object_format, edits, pack)
-            if left is None and write_loose_refs(git_dir, round_.object_format, edits, pack):
-                left = edits
-        if left is None:
-            return False
-        self._step(APPLY_REFS)
-        self._settle(key, round_, left, encoded)
-        return True
-
-    def _publish_objects(self, key: ReplicaKey, round_id: RoundId) -> tuple[str, bytes]:
-        """Let git see the round's objects; as `read_encoded`."""
-        journal = self._layout.journal(key)
-        found = read_encoded(journal, round_id)
-        if found is None:
-            raise Corrupt("round is not in the journal", round=round_id, repository=key.repository)
-        if pack_id := found[0]:
-            move_pack(f"{journal}/{round_id}", self._layout.packs(key), pack_id)
-        self._step(APPLY_OBJECTS)
-        return found
-
-    def _settle(self, key: ReplicaKey, round_: Round, edits: Sequence[RefEdit], encoded: bytes = b"") -> None:
-        sync_loose(self._layout.repository(key), edits)
-        for edit in round_.edits:
-            if edit.name == HEAD:
-                write_symbolic(self._layout.repository(key), HEAD, edit.new)
-        self._step(APPLY_HEAD)
-        self._record(key, round_, encoded)
-
-    def _record(self, key: ReplicaKey, round_: Round, encoded: bytes = b"") -> None:
-        self._replicas.history(key).append(round_, encoded)
-        self._step(APPLY_HISTORY)
-        drop_applied(self._layout.journal(key), round_.round_id)
-        self._step(APPLY_JOURNAL)
 
     async def _move_snapshot(self, round_: Round) -> None:
         """Move the snapshot in memory on; without one, the next reader makes it from the files."""
@@ -401,7 +290,7 @@ class GitReplicaStore:
             return state_of_deleted(round_)
         await on_disk(remove_all_refs, self._layout.repository(key))
         self._step(APPLY_REFS)
-        await on_disk(self._record, key, round_)
+        await on_disk(self._steps.record, key, round_)
         after = state_after(state, round_)
         self._replicas.snapshots.drop(key)
         self._replicas.remember(after)
