@@ -17,6 +17,8 @@ from meshnode.v1 import cluster_health_pb2, cluster_pb2
 
 CATCH_UP_S: Final = 5.0
 """How long copies that merely miss the last writes are given: they come and go with every slow disk."""
+FEW: Final = 1_000
+"""Repositories that a node which has just started knows in a moment. One that has counted as many may take minutes for the rest."""
 _POLL_S: Final = 0.5
 _CALL_MS: Final = 5_000
 _NAMED_MAX: Final = 5
@@ -34,7 +36,7 @@ def check_cluster(target: Target, stopped: Collection[str], *, catch_up_s: float
     try:
         status = _read_status(target)
         yield from _check_nodes(status.nodes, stopped)
-        yield _check_repositories(_wait_for_copies(target, catch_up_s))
+        yield _check_repositories(_wait_for_copies(target, catch_up_s, is_few=status.repositories < FEW))
         yield _check_backup(status)
     except MeshError as error:
         yield Check("cluster", Status.FAIL, str(error), "look at the nodes that do not answer first")
@@ -80,13 +82,15 @@ def _check_backup(answer: cluster_pb2.GetStatusResponse) -> Check:
     return Check("backup", status, "; ".join(answer.backup.warnings), "nodes' logs say more at backup_ended")
 
 
-def _wait_for_copies(target: Target, catch_up_s: float) -> cluster_health_pb2.ListUnhealthyRepositoriesResponse:
-    """Repositories that are not well; those that only catch up are waited for, and so is a node that knows all of them."""
+def _wait_for_copies(
+    target: Target, catch_up_s: float, *, is_few: bool
+) -> cluster_health_pb2.ListUnhealthyRepositoriesResponse:
+    """Repositories that are not well; those that only catch up are waited for, and of few, a node that knows all."""
     deadline_s = time.monotonic() + catch_up_s
     request = cluster_health_pb2.ListUnhealthyRepositoriesRequest(page_size=_PAGE)
     while True:
         page = run_client(target, lambda client: read_unhealthy(client, target, request, timeout_ms=_CALL_MS))
-        is_settled = page.complete and not any(_catches_up(one) for one in page.repositories)
+        is_settled = (page.complete or not is_few) and not any(_catches_up(one) for one in page.repositories)
         if is_settled or time.monotonic() >= deadline_s:
             return page
         time.sleep(_POLL_S)

@@ -12,7 +12,7 @@ from meshnode.auth.keys import load_private_key
 from meshnode.base.errors import CatalogUnavailable
 from meshnode.cli.blueprint import make_cluster_files, plan_local_cluster
 from meshnode.cli.checks import Check, Status
-from meshnode.cli.cluster_checks import check_cluster
+from meshnode.cli.cluster_checks import FEW, check_cluster
 from meshnode.cli.layout import OPERATOR, Layout
 from meshnode.cli.target import Target, local_endpoints
 from meshnode.cli.unhealthy import METHOD
@@ -68,9 +68,12 @@ class Scene:
         backup: cluster_pb2.BackupStatus | None = None,
         stopped: tuple[str, ...] = (),
         catch_up_s: float = 60,
+        repositories: int = 0,
     ) -> dict[str, Check]:
         """What `doctor` finds, by the name of the check."""
-        self.node.answers[GET_STATUS] = lambda _: cluster_pb2.GetStatusResponse(nodes=nodes, backup=backup)
+        self.node.answers[GET_STATUS] = lambda _: cluster_pb2.GetStatusResponse(
+            nodes=nodes, backup=backup, repositories=repositories
+        )
         return {check.name: check for check in check_cluster(self.target, stopped, catch_up_s=catch_up_s)}
 
 
@@ -163,6 +166,13 @@ def test_doctor_waits_for_a_verdict_where_all_nodes_have_just_started(scene: Sce
     ]
     scene.node.answers[METHOD] = lambda _: pages.pop(0)
     assert scene.checks()["repositories"].status is Status.FAIL
+
+
+def test_doctor_says_at_once_that_very_many_repositories_are_not_all_known_yet(scene: Scene) -> None:
+    asked = []
+    scene.node.answers[METHOD] = lambda body: asked.append(body) or pb.ListUnhealthyRepositoriesResponse()
+    found = scene.checks(repositories=FEW, catch_up_s=3)["repositories"]
+    assert (found.status, len(asked)) == (Status.WARN, 1)
 
 
 def test_a_node_that_knows_all_repositories_is_asked_in_place_of_one_that_has_just_started(scene: Scene) -> None:
