@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from meshnode.base.errors import Forbidden
+from meshnode.base.errors import CatalogUnavailable, Forbidden, RepositoryNotFound
 from meshnode.base.ids import NodeId, PartitionId
 from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.config import ScrubSettings
@@ -86,6 +86,43 @@ def test_neither_a_node_that_comes_and_goes_nor_a_first_read_has_all_replicas_li
         await cluster.clock.sleep(10_000)
         await engine.reads.view(NAME, Consistency(level=ConsistencyLevel.ANY))
         assert store.listed == 0
+
+    play(story)
+
+
+class SlowStore(CountingStore):
+    """As a disk with very many replicas: a listing takes ten seconds."""
+
+    async def list_replicas(self, homes=None):
+        await asyncio.sleep(10)
+        return await super().list_replicas(homes)
+
+
+def test_without_the_catalog_all_reads_of_unknown_names_share_one_pass_over_the_disk_and_none_waits_long() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        is_away = False
+
+        async def refuse(_call: CatalogCall) -> None:
+            if is_away:
+                raise CatalogUnavailable("away")
+
+        await cluster.create("n1", NAME)
+        await cluster.wait_until_consistent(NAME)
+        cluster.hooks[N3] = refuse
+        await cluster.crash("n3")
+        engine = await cluster.restart("n3")
+        await cluster.clock.sleep(5_000)
+        store = SlowStore(engine.replicas.disk.store)
+        engine.replicas.disk = replace(engine.replicas.disk, store=store)
+        is_away, any_, began_ms = True, Consistency(level=ConsistencyLevel.ANY), cluster.clock.monotonic_ms()
+        early = await asyncio.gather(*(engine.reads.view(NAME, any_) for _ in range(20)), return_exceptions=True)
+        assert all("still reads the names" in str(error) for error in early), early
+        assert cluster.clock.monotonic_ms() - began_ms < 3_000
+        await cluster.clock.sleep(10_000)
+        assert (await engine.reads.view(NAME, any_)).generation == 1
+        with pytest.raises(RepositoryNotFound):
+            await engine.reads.view("demo/nowhere", any_)
+        assert store.listed == 1
 
     play(story)
 

@@ -12,9 +12,10 @@ came names the round it stands at, at or past the generation of the first one (`
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
+from dataclasses import field
 from typing import Any, Final
 
-from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import CatalogUnavailable, Corrupt, ReplicaBehind
 from meshnode.base.ids import RepositoryId, RepositoryName
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.keys import NAMES
@@ -24,6 +25,7 @@ from meshnode.core.soft_delete import is_soft_deleted
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
+from meshnode.engine.replica.disk_names import DiskNames
 from meshnode.engine.replica.own_faults import check_files
 from meshnode.engine.replica.replicas import Replicas
 from meshnode.ports import Consistency, ConsistencyLevel, ReadView, ReplicaState
@@ -46,6 +48,10 @@ class Reader:
     goes_by_positions: Callable[[], bool] = lambda: False
     """Whether a read at a position waits a moment for the one round that this replica is short of, before the catalog is
     asked whether it is published."""
+    _names: DiskNames = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._names = DiskNames(self.site, self.replicas)
 
     async def view(self, name: RepositoryName, consistency: Consistency) -> ReadView:
         """Open this node's replica for a read."""
@@ -188,33 +194,17 @@ class Reader:
 
     async def _known_key(self, name: RepositoryName) -> ReplicaKey:
         """Where the name leads, by the catalog if it answers, else by what was known last or lies on this disk."""
-        known = self.records.last_known_id(name)
-        if known is None:
+        key = self.records.last_known_key(name)
+        if key is None:
             try:
-                record = await self.records.find(name)
+                return (await self.records.find(name)).key
             except CatalogUnavailable:
-                known = None
-            else:
-                return record.key
-        store = self.replicas.disk.store
-        likely = self.records.last_known_key(name)
-        unreadable: MeshError | None = None
-        for key in await store.list_replicas() if likely is None else [likely]:
-            if known is not None and key.repository != known:
-                continue
+                key = await self._names.find(name)
+        if self.records.last_known_id(name) in {None, key.repository}:
             try:
-                state = await store.load(key)
-            except MeshError as error:
-                if known is None:
-                    unreadable = error
-                    continue
-                if isinstance(error, Corrupt):
-                    return key  # damage that is known is no answer, and the first to meet it has it taken out
-                raise
+                state = await self.replicas.disk.store.load(key)
+            except Corrupt:
+                return key  # damage that is known is no answer, and the first to meet it has it taken out
             if state is not None and state.name == name and not state.is_deleted:
                 return key
-        if known is not None:
-            raise ReplicaBehind("no replica here", node=self.site.own, generation=0)
-        if unreadable is not None:  # it may be the one
-            raise ReplicaBehind("a replica here cannot be read", node=self.site.own, generation=0) from unreadable
-        raise RepositoryNotFound("no such repository is known here, and the catalog is out of reach", name=name)
+        raise ReplicaBehind("no replica here", node=self.site.own, generation=0)
