@@ -60,6 +60,9 @@ CACHE_ENTRIES_MAX: Final = 1_024
 _NOT_OURS: Final = re.compile(r"not our ref ([0-9a-f]{40,64})")
 _CONFIG: Final = ("uploadpack.allowFilter=true", "uploadpack.allowAnySHA1InWant=true")
 """Lets a partial clone fetch the objects that it left out by protocol 0 and 1 too; protocol 2 always does."""
+_CLONE_CONFIG: Final = (*_CONFIG, "pack.window=2")
+"""Git looks for deltas between the objects of different packs anew for each clone. Nearly all that it finds are between neighbours: with
+its window of ten, the pack of a repository of source code is 1 % smaller and takes half as long again."""
 
 _Run = Callable[[ReplicaKey, int, FetchRequest, Callable[[int], None]], AsyncGenerator[bytes, None]]
 
@@ -170,7 +173,7 @@ class UploadPackProtocol:
             git_dir=None,
             environment={"GIT_PROTOCOL": f"version={version}"},
             deadline_ms=self._limits.fetch_ms_max,
-            config=_CONFIG,
+            config=_CLONE_CONFIG if request.fingerprint else _CONFIG,
         )
         async with process:
             # Owned by this generator: it ends before the process is left.
