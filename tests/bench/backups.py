@@ -24,7 +24,7 @@ from tests.e2e.history import SMALL, Shape, make_repository
 _SMALL = "backup/small"
 _LARGE = "backup/large"
 _CREATED_AT_ONCE = 8
-_GIGABYTES_2 = Shape(commits=200, branches=4, tags=4, files=400, noise_bytes=10 << 20)
+GIGABYTES_2 = Shape(commits=200, branches=4, tags=4, files=400, noise_bytes=10 << 20)
 _QUICK = Shape(commits=20, branches=4, tags=4, files=40, noise_bytes=1 << 20)
 
 
@@ -74,7 +74,7 @@ def measure(bench: Bench) -> None:
         rounds = [back_up(target) for _ in range(bench.rounds(5))]
         bench.table.add(Row(f"nothing changed in {more:,}", Series("backup create", rounds), None, "below 2 s"))
 
-    large = make_repository(bench.work / "backup-large.git", _QUICK if bench.is_quick else _GIGABYTES_2)
+    large = make_repository(bench.work / "backup-large.git", _QUICK if bench.is_quick else GIGABYTES_2)
     with running_cluster(bench.work / "large") as cluster:
         git("push", "--quiet", "--mirror", cluster.url(1, _LARGE), cwd=large, timeout_s=1_800)
         cluster.wait_consistent(_LARGE)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import threading
 import time
@@ -10,9 +11,10 @@ from functools import partial
 from pathlib import Path
 from random import Random
 
+from tests.bench.backups import GIGABYTES_2
 from tests.bench.clients import seconds_of_git
 from tests.bench.measure import Row, Series, interleave
-from tests.bench.pushes import LARGE, LARGE_QUICK, TINY, new_commit
+from tests.bench.pushes import LARGE_QUICK, TINY, new_commit
 from tests.bench.run import Bench
 from tests.e2e.cluster import git, list_refs
 from tests.e2e.history import make_repository
@@ -23,12 +25,10 @@ def measure(bench: Bench) -> None:
     """Many small repositories, a large one, and single requests."""
     root = bench.work / "foreign"
     small = make_repository(bench.work / "foreign-small.git", TINY)
-    large = make_repository(bench.work / "foreign-large.git", LARGE_QUICK if bench.is_quick else LARGE)
     names = [f"small/r{number:04}" for number in range(60 if bench.is_quick else 1_000)]
     used = [f"used/r{number:03}" for number in range(len(names) // 2)]
     for name in (*names, *used):
         shutil.copytree(small, root / f"{name}.git")
-    shutil.copytree(large, root / "large" / "one.git")
     shutil.copytree(small, root / "stays" / "here.git")
     with running_sidecar(root, bench.work / "sidecar", bench.cluster.data) as sidecar:
         _requests(bench, sidecar, small)
@@ -116,14 +116,24 @@ def _in_use(bench: Bench, sidecar: Sidecar, source: Path, names: list[str]) -> N
 
 
 def _large(bench: Bench, sidecar: Sidecar, root: Path) -> None:
-    source = root / "large" / "one.git"
-    size = sum(path.stat().st_size for path in source.rglob("*.pack"))
+    """Against a copy of the files, and against what git takes to check the objects once, as every push is."""
+    (root / "large").mkdir()
+    source = make_repository(root / "large" / "one.git", LARGE_QUICK if bench.is_quick else GIGABYTES_2)
+    (pack,) = source.rglob("*.pack")
+    os.sync()
     begin = time.perf_counter()
     shutil.copytree(source, bench.work / "plain-copy.git")
+    os.sync()
     copied = time.perf_counter() - begin
+    shutil.rmtree(bench.work / "plain-copy.git")
+    begin = time.perf_counter()
+    git("index-pack", "--strict", "-o", str(bench.work / "checked.idx"), str(pack), cwd=source, timeout_s=1_800)
+    checked = time.perf_counter() - begin
     moved = Series("migrate", [_seconds_of_move(sidecar, "large/one")])
+    what = f"move a repository of {pack.stat().st_size / 1e6:.0f} MB"
+    bench.table.add(Row(what, moved, Series("plain copy, synced", [copied]), "at most 1.3x"))
     bench.table.add(
-        Row(f"move a repository of {size / 1e6:.0f} MB", moved, Series("plain copy", [copied]), "at most 1.3x")
+        Row(f"{what}, against its check alone", moved, Series("git index-pack --strict", [checked]), "told")
     )
 
 
