@@ -43,6 +43,8 @@ DELTA_OBJECTS_MIN: Final = 500
 """Objects of a combination from which on git looks for new deltas: with fewer that takes four fifths of the time, and what is written
 is soon combined again.
 """
+DELTA_WINDOW: Final = 4
+"""Objects that each one is tried against. Git's own ten take up to twice as long, for packs of source code that are 1 % smaller."""
 _INDEXES_AT_ONCE: Final = 64
 """Indexes that are open together while a new pack is held against them."""
 _MAGIC: Final = b"\377tOc\0\0\0\2"
@@ -121,8 +123,8 @@ class GitUpkeep:
         Git sees these packs alone. It walks from their commits to learn the names of files, as far as it can read: through the
         whole history, however small the packs are.
         """
-        window = () if has_deltas else ("--window=0",)  # those that are there are kept
-        args = ["pack-objects", "--stdin-packs", "--delta-base-offset", *window, "-q", str(place / "pack")]
+        window = f"--window={DELTA_WINDOW if has_deltas else 0}"  # those that are there are kept
+        args = ["pack-objects", "--stdin-packs", "--delta-base-offset", window, "-q", str(place / "pack")]
         stdin = "".join(f"{name}.pack\n" for name in names).encode()
         objects = self._replicas.new_check(key)
         try:
