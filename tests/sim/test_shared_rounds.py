@@ -72,6 +72,34 @@ def test_many_pushes_take_few_rounds_and_each_keeps_its_own() -> None:
     play(story)
 
 
+def test_pushes_that_keep_coming_to_a_busy_node_gather_and_none_waits_much_longer_for_it() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        before, loop = await begin(cluster), asyncio.get_running_loop()
+
+        async def work() -> None:
+            while True:
+                loop.spend(0.002)  # type: ignore[attr-defined]
+                await asyncio.sleep(0)
+
+        async def pushed(number: int) -> float:
+            began_s = loop.time()
+            assert f"ok {branch(number)}" in await push(cluster, "n1", NAME, [(branch(number), "", oid(number))])
+            return loop.time() - began_s
+
+        working, pushes = asyncio.create_task(work()), []
+        for number in range(1, 401):
+            pushes.append(asyncio.create_task(pushed(number)))
+            if number % 4 == 0:
+                await asyncio.sleep(0.02)
+        times_s = await asyncio.gather(*pushes)
+        working.cancel()
+        rounds = (await cluster.wait_until_consistent(NAME)).generation - before
+        assert rounds < 40, "without a wait they are twice as many"
+        assert max(times_s) < 0.15
+
+    play(story)
+
+
 def test_changes_of_references_without_objects_share_rounds_too() -> None:
     async def story(cluster: MemoryCluster) -> None:
         before = await begin(cluster)

@@ -39,9 +39,7 @@ from meshnode.git.replica.packed_edits import write_together
 from meshnode.git.replica.quarantine import remove_empty_quarantine
 from meshnode.git.replica.refs import sync_loose, write_symbolic
 from meshnode.git.replica.replica_files import ReplicaFiles
-from meshnode.git.replica.state import (
-    state_at_creation,
-)
+from meshnode.git.replica.state import state_at_creation
 from meshnode.git.replica.stores import (
     APPLY_HEAD,
     APPLY_HISTORY,
@@ -54,7 +52,7 @@ from meshnode.git.replica.stores import (
 
 
 class RoundSteps:
-    """Changes files, and nothing in memory. The caller holds the replica's lock."""
+    """Changes files; what memory says of a replica is the caller's to change. The caller holds the replica's lock."""
 
     def __init__(self, replicas: ReplicaFiles) -> None:
         self._replicas = replicas
