@@ -11,6 +11,8 @@ from typing import Final
 
 _FADING: Final = 0.8
 """What the turns before count for after the next one."""
+_KNOWN_S: Final = 2.0
+"""Turns of longer ago say nothing of how busy the loop is."""
 
 
 class CompanyWait:
@@ -20,11 +22,16 @@ class CompanyWait:
         self._turns = turns
         self._time_ms_max = time_ms_max
         self._usual_ms = 0.0
+        self._timed_s = 0.0
 
     def begin_ms(self) -> int:
         """The length of a wait that begins now; this turn is timed for later ones."""
         loop = asyncio.get_running_loop()
-        loop.call_soon(self._note, loop.time())
+        now_s = loop.time()
+        if now_s - self._timed_s > _KNOWN_S:
+            self._usual_ms = 0.0
+        self._timed_s = now_s
+        loop.call_soon(self._note, now_s)
         return min(int(self._usual_ms), self._time_ms_max)
 
     def _note(self, since_s: float) -> None:

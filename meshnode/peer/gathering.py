@@ -1,6 +1,6 @@
 """Says whether a round goes to the other nodes now, or with those that come in the next moments.
 
-    a round that is alone     goes
+    a round that is alone     goes, unless such a wait is running
     one that meets another    goes, and begins a wait for company (`base/company.py`)
     those that come in it     go at its end, which begins the next one
 

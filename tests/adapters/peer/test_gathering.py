@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 
 from meshnode.base.ids import NodeId
-from meshnode.peer.gathering import GATHER_MS_MAX
+from meshnode.peer.gathering import GATHER_MS_MAX, Gathering
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
@@ -72,3 +72,27 @@ def test_a_busy_node_makes_few_calls_and_those_to_all_nodes_together():
 def test_no_round_gathers_for_longer_than_the_limit():
     _, waits = write(16, 0.02)
     assert max(map(max, waits)) < GATHER_MS_MAX / 1_000 + 15 * 0.02
+
+
+async def crowded():
+    """Rounds have met on a busy loop, and a wait for more has just begun."""
+    loop, gathering = asyncio.get_running_loop(), Gathering(lambda: None)
+    gathering.enter("first")
+    for _ in range(5):
+        await asyncio.sleep(GATHER_MS_MAX / 1_000 + 0.01)
+        gathering.enter("second")
+        loop.spend(0.004)
+        await asyncio.sleep(0)
+        gathering.leave("second")
+    assert gathering.enter("third")
+    gathering.leave("third")
+    return gathering
+
+
+def test_a_node_that_was_busy_a_while_ago_holds_no_round():
+    async def story():
+        gathering = await crowded()
+        await asyncio.sleep(10)
+        assert not any(gathering.enter(name) for name in ("one", "two", "three"))
+
+    run_virtual(story())
