@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from meshnode.base.errors import CatalogUnavailable, Forbidden, RepositoryNotFound
+from meshnode.base.errors import CatalogUnavailable, Forbidden, ReplicaBehind
 from meshnode.base.ids import NodeId, PartitionId
 from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.config import ScrubSettings
@@ -120,7 +120,7 @@ def test_without_the_catalog_all_reads_of_unknown_names_share_one_pass_over_the_
         assert cluster.clock.monotonic_ms() - began_ms < 3_000
         await cluster.clock.sleep(10_000)
         assert (await engine.reads.view(NAME, any_)).generation == 1
-        with pytest.raises(RepositoryNotFound):
+        with pytest.raises(ReplicaBehind, match="when that was read"):  # not "no such repository": it may be newer
             await engine.reads.view("demo/nowhere", any_)
         assert store.listed == 1
 

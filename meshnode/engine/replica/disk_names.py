@@ -44,9 +44,10 @@ class DiskNames:
         """The replica that had the name a while ago.
 
         Raises:
-            RepositoryNotFound: none had. ReplicaBehind: it cannot be told, or not yet.
+            RepositoryNotFound: none has, by a pass that began with this call. ReplicaBehind: it cannot be told, or not yet.
         """
         found = self._pass
+        is_old = found is not None
         if found is None:
             found = self._pass = _Pass()
             self._site.supervisor.spawn("disk-names", self._keep(found))
@@ -65,6 +66,12 @@ class DiskNames:
             return found.keys[name]
         if found.failure is not None:  # it may be the one
             raise ReplicaBehind("a replica here cannot be read", node=self._site.own, generation=0) from found.failure
+        if is_old:  # it may have come since the pass began
+            raise ReplicaBehind(
+                "the catalog is out of reach, and the name was not on this disk when that was read",
+                node=self._site.own,
+                generation=0,
+            )
         raise RepositoryNotFound("no such repository is known here, and the catalog is out of reach", name=name)
 
     async def _keep(self, found: _Pass) -> None:
