@@ -62,6 +62,8 @@ class ReplicaFiles:
         self._quarantines: dict[tuple[ReplicaKey, RoundId], Path] = {}
         self._whole: dict[tuple[ReplicaKey, RoundId], WholePack] = {}
         self._workshops: dict[Path, ReplicaKey] = {}
+        self._checks: dict[Path, ReplicaKey] = {}
+        """Kept apart from workshops, of which there may be only so many: housekeeping takes no operation's place."""
         self._quarantine_count = 0
         self._replication = replication
         self._states: LruCache[ReplicaKey, ReplicaState] = LruCache(STATES_KEPT)
@@ -118,7 +120,7 @@ class ReplicaFiles:
     def places_in_use(self, key: ReplicaKey) -> set[Path]:
         """All such places of a replica, and its open workshops."""
         found = {path for (one, _), path in self._quarantines.items() if one == key}
-        return found | {path for path, one in self._workshops.items() if one == key}
+        return found | {path for path, one in (self._workshops | self._checks).items() if one == key}
 
     def new_workshop(self, key: ReplicaKey, count_max: int) -> Path:
         """A new place to build objects in. Raises Overloaded where `count_max` are in use."""
@@ -133,12 +135,13 @@ class ReplicaFiles:
         """A new place for a check, or a combination of packs, to read from; `end_workshop` ends it."""
         self._quarantine_count += 1
         path = self.layout.check(key, self._quarantine_count)
-        self._workshops[path] = key
+        self._checks[path] = key
         return path
 
     def end_workshop(self, path: Path) -> None:
         """Forget such a place. The directory is the caller's to remove."""
         self._workshops.pop(path, None)
+        self._checks.pop(path, None)
 
     def end_quarantine(self, key: ReplicaKey, round_id: RoundId, path: Path | None = None) -> None:
         """Forget a round's place, and objects that came whole; with `path` only that place. The directory is the caller's to remove."""

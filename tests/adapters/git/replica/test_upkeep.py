@@ -283,3 +283,24 @@ async def test_a_combination_reads_nothing_of_the_history_before_its_packs(git_d
     report = await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
     assert (report.packs_before, report.packs_after) == (2, 1)
     assert list((git_disk.data / "incoming").iterdir()) == []
+
+
+async def test_a_combination_takes_no_place_of_an_operation(git_disk: GitTestDisk) -> None:
+    stores = await many_packs(git_disk)
+    replicas = stores.replicas  # type: ignore[attr-defined]
+    in_use: list[int] = []
+
+    @contextmanager
+    def observer(change: Change) -> Iterator[None]:
+        if change.kind == "pack-objects":
+            replicas.end_workshop(replicas.new_workshop(KEY, 1))
+            in_use.append(len(replicas.places_in_use(KEY)))
+        yield
+
+    durable.observe(observer)
+    try:
+        await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
+    finally:
+        durable.observe(None)
+    assert in_use == [1], "a purge leaves its links alone"
+    assert not replicas.places_in_use(KEY)
