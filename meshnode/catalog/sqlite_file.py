@@ -8,6 +8,10 @@
 Rule: a change, its revision and its line in `changes` are one `BEGIN IMMEDIATE` transaction with synchronous=FULL.
 A lease that is over is invisible to reads from that moment and removed by the next write, whoever writes it. A
 lease that ends further ahead than its life comes from before a reboot: it is over too.
+
+Python's sqlite3 lets go of the interpreter lock for each named value, row and column, and waits to have it back where another thread
+computes. So values have numbers, and a statement gives all that it finds as one text.
+
 Source: https://www.sqlite.org/wal.html
 """
 
@@ -18,6 +22,7 @@ import os
 import sqlite3
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
@@ -40,15 +45,24 @@ LOCK_POLL_S: Final = 0.001
 
 _KEYS_END: Final = "\U0010ffff" * 257
 """Sorts after every key: 257 times four bytes are more than a key may have."""
-_IS_LIVE: Final = (
-    "(lease = 0 OR lease IN (SELECT lease FROM leases WHERE ends_at_ms > :now AND ends_at_ms <= :now + ttl_ms))"
-)
+# In every statement ?1 is the time.
+_IS_LIVE: Final = "(lease = 0 OR lease IN (SELECT lease FROM leases WHERE ends_at_ms > ?1 AND ends_at_ms <= ?1 + ttl_ms))"
+_ENTRIES: Final = "SELECT group_concat(hex(key) || ' ' || hex(value) || ' ' || revision) FROM"
 _FIND: Final = f"SELECT key, value, revision FROM entries WHERE {_IS_LIVE} AND key "  # noqa: S608 - constants
-_RANGE_FROM: Final = f"{_FIND} >= :start AND key < :end AND revision > :since ORDER BY key LIMIT :limit"
-_RANGE_AFTER: Final = _RANGE_FROM.replace(">= :start", "> :start")
+_RANGE_FROM: Final = f"{_ENTRIES} ({_FIND} >= ?2 AND key < ?3 AND revision > ?4 ORDER BY key LIMIT ?5)"
+_RANGE_AFTER: Final = _RANGE_FROM.replace(">= ?2", "> ?2")
 
-_ENDED: Final = "SELECT lease FROM leases WHERE ends_at_ms <= :now OR ends_at_ms > :now + ttl_ms"
-_IS_QUIET: Final = f"SELECT revision = :revision AND NOT EXISTS ({_ENDED}) FROM state"  # noqa: S608 - constants
+_ENDED: Final = "FROM leases WHERE ends_at_ms <= ?1 OR ends_at_ms > ?1 + ttl_ms"
+_IS_QUIET: Final = f"SELECT revision = ?2 AND NOT EXISTS (SELECT 1 {_ENDED}) FROM state"  # noqa: S608 - constants
+_CHANGES: Final = (
+    f"SELECT revision || ' ' || trimmed || ' ' || EXISTS (SELECT 1 {_ENDED}) || ' ' || coalesce(("  # noqa: S608 - constants
+    "SELECT group_concat(revision || ':' || hex(key)) FROM"
+    " (SELECT revision, key FROM changes WHERE revision > ?2 ORDER BY revision, key LIMIT ?3)), '') FROM state"
+)
+_PUT: Final = (
+    "INSERT INTO entries(key, value, revision, lease) VALUES {} ON CONFLICT(key) DO UPDATE"
+    " SET value = excluded.value, revision = excluded.revision, lease = excluded.lease"
+)
 
 
 def boottime_ms() -> int:
@@ -101,46 +115,37 @@ class CatalogFile:
 
     def read(self, keys: Sequence[str]) -> list[Entry | None]:
         """The entries of `keys` in one snapshot."""
-        names = [f"k{number}" for number in range(len(keys))]
-        rows = self._ask(
-            f"{_FIND} IN ({', '.join(f':{name}' for name in names)})",
-            {**dict(zip(names, keys, strict=True)), "now": self._now_ms()},
-        )
-        found = {row[0]: Entry(*row) for row in rows}
+        text = self._ask(f"{_ENTRIES} ({_FIND} IN ({_marks('?', len(keys))}))", self._now_ms(), *keys)
+        found = {entry.key: entry for entry in _parse_entries(text)}
         return [found.get(key) for key in keys]
 
     def range(self, prefix: str, after: str, limit: int, since: int = 0) -> list[Entry]:
         """A page of entries below `prefix` and after `after`, written after the revision `since`."""
-        place = {"start": max(after, prefix), "end": _prefix_end(prefix), "limit": limit, "since": since}
-        rows = self._ask(_RANGE_AFTER if after >= prefix else _RANGE_FROM, {**place, "now": self._now_ms()})
-        return [Entry(*row) for row in rows]
+        statement = _RANGE_AFTER if after >= prefix else _RANGE_FROM
+        text = self._ask(statement, self._now_ms(), max(after, prefix), _prefix_end(prefix), since, limit)
+        return sorted(_parse_entries(text), key=attrgetter("key"))
 
     def changes(self, after_revision: int) -> Changes:
         """What changed after a revision; at most 1,000 keys, then `revision` is the last one's."""
-        with self._reading():
-            revision, trimmed = self._connection.execute("SELECT revision, trimmed FROM state").fetchone()
-            has_ended = bool(self._ended_leases())
-            if not trimmed <= after_revision <= revision:
-                return Changes(revision=revision, keys=(), is_gap=True, has_ended_lease=has_ended)
-            rows: list[tuple[int, str]] = self._connection.execute(
-                "SELECT revision, key FROM changes WHERE revision > ? ORDER BY revision, key LIMIT ?",
-                (after_revision, CHANGES_PAGE),
-            ).fetchall()
+        *numbers, found = self._ask(_CHANGES, self._now_ms(), after_revision, CHANGES_PAGE).split(" ")
+        revision, trimmed, has_ended = map(int, numbers)
+        if not trimmed <= after_revision <= revision:
+            return Changes(revision=revision, keys=(), is_gap=True, has_ended_lease=bool(has_ended))
+        pairs = (change.split(":") for change in found.split(",") if change)
+        rows = sorted((int(changed_at), bytes.fromhex(key).decode()) for changed_at, key in pairs)
         if len(rows) == CHANGES_PAGE:
             # One revision has at most 64 keys, so a page always holds a whole revision before the last.
             revision = rows[-1][0] - 1
             rows = [row for row in rows if row[0] <= revision]
-        return Changes(revision=revision, keys=tuple(rows), has_ended_lease=has_ended)
+        return Changes(revision=revision, keys=tuple(rows), has_ended_lease=bool(has_ended))
 
     def is_quiet(self, revision: int) -> bool:
         """Whether nothing changed after a revision, and no lease is over whose keys are still to be removed."""
-        ((is_quiet,),) = self._ask(_IS_QUIET, {"revision": revision, "now": self._now_ms()})
-        return bool(is_quiet)
+        return bool(self._ask(_IS_QUIET, self._now_ms(), revision))
 
     def revision(self) -> int:
         """Revision of the last change."""
-        ((revision,),) = self._ask("SELECT revision FROM state", {})
-        return int(revision)
+        return int(self._ask("SELECT revision FROM state"))
 
     def transact(self, compares: Sequence[Compare], writes: Sequence[Put | Delete]) -> int | None:
         """Apply `writes` if `compares` hold; the revision, or None where one does not."""
@@ -180,28 +185,27 @@ class CatalogFile:
             pass
 
     def _holds(self, compares: Sequence[Compare]) -> bool:
-        keys = [compare.key for compare in compares]
-        statement = f"SELECT key, revision FROM entries WHERE key IN ({', '.join('?' * len(keys))})"  # noqa: S608 - marks
-        found = dict(self._connection.execute(statement, keys).fetchall())
-        return all(found.get(compare.key, 0) == compare.revision for compare in compares)
+        holds = "coalesce((SELECT revision FROM entries WHERE key = ?), 0) = ?"
+        values = [value for compare in compares for value in (compare.key, compare.revision)]
+        return not compares or bool(self._value("SELECT " + " AND ".join([holds] * len(compares)), *values))
 
     def _apply(self, writes: Sequence[Put | Delete]) -> int:
-        (revision,) = self._connection.execute("SELECT revision FROM state").fetchone()
-        next_revision = int(revision) + 1
-        changed: list[tuple[int, str]] = []
-        for write in writes:
-            if isinstance(write, Put):
-                self._connection.execute(
-                    "INSERT INTO entries(key, value, revision, lease) VALUES (?, ?, ?, ?) ON CONFLICT(key) DO UPDATE"
-                    " SET value = excluded.value, revision = excluded.revision, lease = excluded.lease",
-                    (write.key, write.value, next_revision, write.lease),
-                )
-            elif not self._connection.execute("DELETE FROM entries WHERE key = ?", (write.key,)).rowcount:
-                continue
-            changed.append((next_revision, write.key))
+        revision = int(self._value("SELECT revision FROM state"))
+        next_revision = revision + 1
+        puts = [write for write in writes if isinstance(write, Put)]
+        if puts:
+            values = [value for put in puts for value in (put.key, put.value, next_revision, put.lease)]
+            self._connection.execute(_PUT.format(_marks("(?, ?, ?, ?)", len(puts))), values)
+        changed = [put.key for put in puts] + [
+            write.key
+            for write in writes
+            if isinstance(write, Delete)
+            and self._connection.execute("DELETE FROM entries WHERE key = ?", (write.key,)).rowcount
+        ]
         if not changed:
-            return int(revision)
-        self._connection.executemany("INSERT INTO changes VALUES (?, ?)", changed)
+            return revision
+        noted = [value for key in changed for value in (next_revision, key)]
+        self._connection.execute(f"INSERT INTO changes VALUES {_marks('(?, ?)', len(changed))}", noted)  # noqa: S608 - marks
         self._connection.execute("UPDATE state SET revision = ?", (next_revision,))
         if next_revision % TRIM_EVERY == 0:
             trimmed = max(0, next_revision - CHANGES_MAX)
@@ -209,9 +213,8 @@ class CatalogFile:
             self._connection.execute("UPDATE state SET trimmed = ?", (trimmed,))
         return next_revision
 
-    def _ended_leases(self) -> frozenset[int]:
-        rows = self._connection.execute(_ENDED, {"now": self._now_ms()}).fetchall()
-        return frozenset(lease for (lease,) in rows)
+    def _ended_leases(self) -> list[int]:
+        return [lease for (lease,) in self._connection.execute(f"SELECT lease {_ENDED} ORDER BY lease", (self._now_ms(),))]
 
     def _end_leases(self, leases: Sequence[int]) -> None:
         for lease in leases:
@@ -220,26 +223,16 @@ class CatalogFile:
                 self._apply([Delete(key) for (key,) in rows[start : start + KEYS_MAX]])
             self._connection.execute("DELETE FROM leases WHERE lease = ?", (lease,))
 
-    def _ask(self, statement: str, values: Mapping[str, object]) -> list[Any]:
-        """The rows of one statement, which is a snapshot of its own.
-
-        Each statement more would be another wait for the interpreter lock, where a thread of this process computes.
-        """
+    def _ask(self, statement: str, *values: object) -> Any:
+        """`_value` outside of a transaction: the statement is a snapshot of its own."""
         with facts(self._path):
             self._check_place()
-            return self._retrying(lambda: self._connection.execute(statement, values).fetchall())
+            return self._retrying(lambda: self._value(statement, *values))
 
-    @contextlib.contextmanager
-    def _reading(self) -> Iterator[None]:
-        """A read transaction: all statements see one snapshot."""
-        with facts(self._path):
-            self._check_place()
-            self._begin("BEGIN", "SELECT revision FROM state")
-            try:
-                yield
-            finally:
-                if self._connection.in_transaction:
-                    self._connection.execute("ROLLBACK")
+    def _value(self, statement: str, *values: object) -> Any:
+        """What a statement finds that has one row of one column."""
+        ((value,),) = self._connection.execute(statement, values).fetchall()
+        return value
 
     @contextlib.contextmanager
     def _writing(self) -> Iterator[None]:
@@ -247,9 +240,9 @@ class CatalogFile:
         refusal: MeshError | None = None
         with facts(self._path), self._checkpoints.kept_away(self._lock_deadline_s):
             self._check_place()
-            self._begin("BEGIN IMMEDIATE")
+            self._retrying(lambda: self._connection.execute("BEGIN IMMEDIATE"))
             try:
-                self._end_leases(sorted(self._ended_leases()))
+                self._end_leases(self._ended_leases())
                 try:
                     yield
                 except _CommitFirst as late:
@@ -262,15 +255,6 @@ class CatalogFile:
         self._checkpoints.note_write()
         if refusal is not None:
             raise refusal
-
-    def _begin(self, *statements: str) -> None:
-        """Begin a transaction and take its lock or snapshot."""
-
-        def begin() -> None:
-            for statement in statements:
-                self._connection.execute(statement).fetchone()
-
-        self._retrying(begin)
 
     def _retrying(self, work: Callable[[], T]) -> T:
         """Do what needs a lock, waiting for it in short, even steps.
@@ -305,6 +289,16 @@ class _CommitFirst(Exception):
     def __init__(self, error: MeshError) -> None:
         super().__init__()
         self.error = error
+
+
+def _marks(mark: str, count: int) -> str:
+    return ", ".join([mark] * count)
+
+
+def _parse_entries(text: str | None) -> list[Entry]:
+    """The entries in an answer to `_ENTRIES`, which promises no order."""
+    rows = (row.split(" ") for row in text.split(",")) if text else ()
+    return [Entry(bytes.fromhex(key).decode(), bytes.fromhex(value), int(revision)) for key, value, revision in rows]
 
 
 def _prefix_end(prefix: str) -> str:

@@ -52,7 +52,7 @@ def open_connection(path: Path, wait_ms: int, *, is_known_sound: bool = False) -
     is_new = not path.exists()
     with facts(path):
         connection = sqlite3.connect(
-            path, timeout=wait_ms / 1_000, isolation_level=None, check_same_thread=False, cached_statements=64
+            path, timeout=wait_ms / 1_000, isolation_level=None, check_same_thread=False, cached_statements=256
         )
     try:
         with facts(path):
@@ -65,7 +65,7 @@ def open_connection(path: Path, wait_ms: int, *, is_known_sound: bool = False) -
             _check_format(connection, path)
             if not is_known_sound:
                 _check_pages(connection, path)
-            # From here on waiting for locks is the caller's, see CatalogFile._begin.
+            # From here on waiting for locks is the caller's, see CatalogFile._retrying.
             connection.execute("PRAGMA busy_timeout = 0")
     except BaseException:
         connection.close()
