@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.git.disk.files import read_file
+from meshnode.git.disk.names import find_names
 from meshnode.git.replica.journal import read_journal
 from meshnode.git.replica.replica_files import FILLING
 
@@ -40,7 +41,7 @@ def absent_files(git_dir: Path) -> list[str]:
 
 def lone_packs(git_dir: Path) -> list[Path]:
     """Packs without an index and the reverse. The pack of a round in the journal goes on being moved in. Raises Corrupt."""
-    files = set((git_dir / "objects" / "pack").glob("pack-*"))
+    files = set(find_names(git_dir / "objects/pack", ["pack-*"]))
     lone = sorted(
         path for path in files if path.suffix in _OTHER and path.with_suffix(_OTHER[path.suffix]) not in files
     )

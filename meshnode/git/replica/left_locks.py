@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.git.disk import durable
+from meshnode.git.disk.names import find_names
 from meshnode.git.process.at_work import git_at_work
 
 log = logging.getLogger("meshnode.git")
@@ -53,7 +54,7 @@ def remove_left_locks(
 
     Raises OSError: one cannot be removed.
     """
-    left = [path for place in places for path in git_dir.glob(place) if _age_s(path) >= left_after_s]
+    left = [path for path in find_names(git_dir, places) if _age_s(path) >= left_after_s]
     if not left:
         return []
     names = sorted(str(path.relative_to(git_dir)) for path in left)

@@ -15,6 +15,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import remove_tree, sync_directory
 from meshnode.git.disk.layout import Layout, alternates_of
+from meshnode.git.disk.names import find_names
 from meshnode.git.replica.absent import lone_packs
 from meshnode.git.replica.exchange import end_exchanges
 from meshnode.git.replica.left_locks import CHANGES, HOUSEKEEPING, remove_left_locks
@@ -71,7 +72,7 @@ def remove_deleted(replicas: ReplicaFiles, key: ReplicaKey) -> list[ReplicaKey]:
 
 def sweep(layout: Layout, key: ReplicaKey, kept: Collection[Path]) -> None:
     """Remove the replica's quarantines except `kept`, and everything in the trash."""
-    for path in layout.incoming.glob(f"{parse_repository_id(key.repository)}.*"):
+    for path in find_names(layout.incoming, [f"{parse_repository_id(key.repository)}.*"]):
         if path not in kept:
             remove_tree(path)
     empty_trash(layout)
@@ -86,9 +87,8 @@ def tidy_after_crash(layout: Layout, key: ReplicaKey) -> None:
     if not git_dir.exists():
         return
     remove_left_locks(git_dir, layout.node_lock, (*CHANGES, *HOUSEKEEPING), left_after_s=0)
-    for pattern in _TEMPORARY:
-        for path in git_dir.glob(pattern):
-            remove_tree(path)
+    for path in find_names(git_dir, _TEMPORARY):
+        remove_tree(path)
     end_exchanges(git_dir)
     if (git_dir / "mesh" / FILLING).exists():
         for path in lone_packs(git_dir):
@@ -97,9 +97,8 @@ def tidy_after_crash(layout: Layout, key: ReplicaKey) -> None:
 
 def tidy_after_upkeep(git_dir: Path) -> None:
     """Remove what a git that was killed has left of a pack or a commit graph; nobody else makes those in place."""
-    for pattern in _UPKEEP:
-        for path in git_dir.glob(pattern):
-            remove_tree(path)
+    for path in find_names(git_dir, _UPKEEP):
+        remove_tree(path)
 
 
 def empty_trash(layout: Layout) -> None:
