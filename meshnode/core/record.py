@@ -12,7 +12,7 @@ from collections.abc import Collection
 from dataclasses import replace
 from enum import Enum
 from functools import lru_cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from meshnode.base.errors import InvariantViolated
 from meshnode.base.ids import (
@@ -98,6 +98,16 @@ class Record:
         same: its replicas are looked after as all others are.
         """
         return self.state is RepositoryState.ACTIVE and not is_soft_deleted(self.repository, self.name)
+
+
+class RecordSummary(NamedTuple):
+    """What those need of a record who follow all of them; the fields are `Record`'s."""
+
+    repository: RepositoryId
+    partition: PartitionId
+    inconsistent: frozenset[NodeId]
+    state: RepositoryState
+    is_live: bool
 
 
 class RoundOutcome(Enum):
@@ -280,6 +290,23 @@ def encode_record(record: Record) -> bytes:
 def decode_record(value: bytes) -> Record:
     """The record of its JSON. Raises Corrupt."""
     return decode(value, "record", _record)
+
+
+@lru_cache(1)  # one follower after the other asks
+def summarise_record(value: bytes) -> RecordSummary:
+    """Part of a record's JSON, in a third of the time; the rest is not checked. Raises Corrupt."""
+    return decode(value, "record", _summary)
+
+
+def _summary(fields: Fields) -> RecordSummary:
+    repository, state = fields.parsed("repository", parse_repository_id), RepositoryState(fields.text("state"))
+    return RecordSummary(
+        repository,
+        parse_partition_id(fields.number("partition")),
+        frozenset(fields.all_parsed("inconsistent", parse_node_id)),
+        state,
+        state is RepositoryState.ACTIVE and not is_soft_deleted(repository, RepositoryName(fields.text("name"))),
+    )
 
 
 def _record(fields: Fields) -> Record:

@@ -8,19 +8,22 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import field
+from typing import TypeVar
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import NodeId, PartitionId, RepositoryId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.keys import RECORDS
-from meshnode.core.record import Record, RepositoryState, decode_record
+from meshnode.core.record import Record, RecordSummary, RepositoryState, decode_record, summarise_record
 from meshnode.ports import Clock
 
 log = logging.getLogger("meshnode.engine")
+
+T = TypeVar("T")
 
 Listed = frozenset[NodeId]
 """The nodes that a record lists as inconsistent."""
@@ -102,7 +105,7 @@ class RepositoryIndex:
         """A record is there, has changed, or is gone."""
         is_first = self._coming is not None
         partitions = self._partitions if self._coming is None else self._coming
-        record = None if value is None else _decode(key, value)
+        record = None if value is None else _decode(summarise_record, key, value)
         if record is not None and record.is_live:
             self._put(partitions, bytes.fromhex(record.repository), record, is_first=is_first)
             return
@@ -116,13 +119,13 @@ class RepositoryIndex:
     @staticmethod
     def decode(key: str, value: bytes) -> Record | None:
         """The record of a repository that users have; None for others, and for what a newer version wrote."""
-        record = _decode(key, value)
+        record = _decode(decode_record, key, value)
         return record if record is not None and record.is_live else None
 
     def _put(
-        self, partitions: dict[PartitionId, Residents], repository: bytes, record: Record, *, is_first: bool
+        self, partitions: dict[PartitionId, Residents], repository: bytes, record: RecordSummary, *, is_first: bool
     ) -> None:
-        residents = partitions.setdefault(record.partition, Residents())
+        residents = partitions.get(record.partition) or partitions.setdefault(record.partition, Residents())
         is_new = repository not in residents.ids
         known: Mapping[NodeId, int] = {}
         if is_new and not is_first:  # it may have moved here, with its family
@@ -158,9 +161,9 @@ class RepositoryIndex:
         return next((number for number in places if name in self._partitions.get(number, _NONE).ids), None)
 
 
-def _decode(key: str, value: bytes) -> Record | None:
+def _decode(decode: Callable[[bytes], T], key: str, value: bytes) -> T | None:
     try:
-        return decode_record(value)
+        return decode(value)
     except Corrupt as error:
         log.warning("record_passed_over", extra={"key": key, "error": str(error)})
         return None

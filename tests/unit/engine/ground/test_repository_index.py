@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from meshnode.base.ids import PartitionId, RepositoryId
 from meshnode.core.keys import record_key
-from meshnode.core.record import Record, RepositoryState, encode_record
+from meshnode.core.record import Record, RepositoryState, encode_record, summarise_record
 from meshnode.core.soft_delete import soft_deleted_name
 from meshnode.engine.ground.repository_index import RepositoryIndex
 from tests.unit.auth.parties import StillClock
@@ -45,6 +45,14 @@ def test_who_is_listed_is_known_since_it_was_heard_and_counted_by_list() -> None
     take(index, a_record())
     assert NAME not in residents.listed
     assert residents.lists == {frozenset({N3}): 1}
+
+
+def test_a_summary_says_what_the_record_says() -> None:
+    deleted = a_record(name=soft_deleted_name(REPOSITORY, a_record().name))
+    listed = a_record(inconsistent=frozenset({N2, N3}), partition=OTHER)
+    for record in (listed, deleted, *(a_record(state=state) for state in RepositoryState)):
+        summary = summarise_record(encode_record(record))
+        assert summary == tuple(getattr(record, name) for name in summary._fields)
 
 
 def test_only_news_count_as_changes() -> None:
