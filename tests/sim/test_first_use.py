@@ -293,3 +293,30 @@ def test_what_changes_does_not_wait_for_the_look_at_all_that_rests(looks, monkey
         assert looks.index(last.name) < 4
 
     play(story)
+
+
+@pytest.mark.parametrize(("is_busy", "counts"), [(False, {len(RESTING)}), (True, {2, 3, 4})])
+def test_the_look_at_all_that_rests_gives_way_to_writes_and_ends_all_the_same(
+    looks, monkeypatch: pytest.MonkeyPatch, is_busy: bool, counts: set[int]
+) -> None:
+    monkeypatch.setattr("meshnode.engine.replica.sweep.KEYS_AT_ONCE", 1)
+
+    async def story(cluster: MemoryCluster) -> None:
+        await rest(cluster)
+        await cluster.crash("n3")
+        engine = await cluster.restart("n3")
+        sweep_ms = engine.sweeper._settings.repair_sweep_ms
+
+        async def write() -> None:
+            while is_busy:
+                engine.activity.note_write()
+                await cluster.clock.sleep(100)
+
+        writing = asyncio.create_task(write())
+        await cluster.clock.sleep(3 * sweep_ms + sweep_ms // 2)
+        assert len(looks) in counts
+        await cluster.clock.sleep(len(RESTING) * sweep_ms)
+        assert not await is_looking(cluster, "n3")
+        writing.cancel()
+
+    play(story)

@@ -23,7 +23,7 @@ from meshnode.config import ReplicationSettings
 from meshnode.core.catalog_age import Line
 from meshnode.core.keys import RECORDS, record_key
 from meshnode.core.partition import Partition
-from meshnode.core.record import Record, RepositoryState, consistent_nodes, decode_record
+from meshnode.core.record import Record, RepositoryState, consistent_nodes, decode_record, summarise_record
 from meshnode.core.repair import matches
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
@@ -41,6 +41,8 @@ log = logging.getLogger("meshnode.engine")
 
 REST_FACTOR: Final = 4
 """Looks take a fifth of the time at most, however many replicas wait for one."""
+BUSY_MS: Final = 1_000
+"""For so long after a write, replicas at rest come a page for each `replication.repair_sweep_ms`, and no faster."""
 
 
 class Sweeper:
@@ -115,7 +117,7 @@ class Sweeper:
                     self._age.look_again()  # a record goes long after its repository was deleted
             return
         with suppress(Corrupt):  # the index tells of it
-            record = decode_record(value)
+            record = summarise_record(value)
             partition = self._membership.partitions().get(record.partition)
             if partition is not None and self._site.own not in partition.members:
                 return
@@ -158,23 +160,27 @@ class Sweeper:
             began_ms = clock.monotonic_ms()
             try:
                 await self.sweep()
-                if self._resting:
+                if self._resting and not self._is_busy():
                     self.want_sweep()
             except CatalogUnavailable as error:
                 log.warning("sweep_postponed", extra={"error": str(error)})
             await rest(clock, REST_FACTOR, since_ms=began_ms)
+
+    def _is_busy(self) -> bool:
+        return self._activity.has_written_within(BUSY_MS)
 
     async def until_swept(self) -> None:
         """Return when every record was looked at once since the start."""
         await self._is_swept.wait()
 
     async def sweep(self) -> int:
-        """Look at what has changed, or was not settled the last time, and as many that rest; how many are not settled.
+        """Look at what has changed, or was not settled the last time, and some that rest; how many are not settled.
 
         A record or replica that cannot be read keeps none of the others from it.
         """
         self._note_roles()
-        for _ in range(min(len(self._resting), max(KEYS_AT_ONCE, len(self._open)))):
+        count = KEYS_AT_ONCE if self._is_busy() else max(KEYS_AT_ONCE, len(self._open))
+        for _ in range(min(len(self._resting), count)):
             self._open[self._resting.popleft()] = None
         waiting, is_all = list(self._open), self._is_read and not self._is_reading and not self._resting
         for start in range(0, len(waiting), KEYS_AT_ONCE):
