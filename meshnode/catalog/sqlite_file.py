@@ -21,7 +21,7 @@ import contextlib
 import os
 import sqlite3
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
@@ -46,7 +46,9 @@ LOCK_POLL_S: Final = 0.001
 _KEYS_END: Final = "\U0010ffff" * 257
 """Sorts after every key: 257 times four bytes are more than a key may have."""
 # In every statement ?1 is the time.
-_IS_LIVE: Final = "(lease = 0 OR lease IN (SELECT lease FROM leases WHERE ends_at_ms > ?1 AND ends_at_ms <= ?1 + ttl_ms))"
+_IS_LIVE: Final = (
+    "(lease = 0 OR lease IN (SELECT lease FROM leases WHERE ends_at_ms > ?1 AND ends_at_ms <= ?1 + ttl_ms))"
+)
 _ENTRIES: Final = "SELECT group_concat(hex(key) || ' ' || hex(value) || ' ' || revision) FROM"
 _FIND: Final = f"SELECT key, value, revision FROM entries WHERE {_IS_LIVE} AND key "  # noqa: S608 - constants
 _RANGE_FROM: Final = f"{_ENTRIES} ({_FIND} >= ?2 AND key < ?3 AND revision > ?4 ORDER BY key LIMIT ?5)"
@@ -214,7 +216,9 @@ class CatalogFile:
         return next_revision
 
     def _ended_leases(self) -> list[int]:
-        return [lease for (lease,) in self._connection.execute(f"SELECT lease {_ENDED} ORDER BY lease", (self._now_ms(),))]
+        return [
+            lease for (lease,) in self._connection.execute(f"SELECT lease {_ENDED} ORDER BY lease", (self._now_ms(),))
+        ]
 
     def _end_leases(self, leases: Sequence[int]) -> None:
         for lease in leases:

@@ -102,8 +102,14 @@ class ReplicaStore(Protocol):
         """
         ...
 
-    async def list_replicas(self, homes: Container[PartitionId] | None = None) -> list[ReplicaKey]:
-        """Every replica directory, or those of some homes; deleted ones that still hold objects for forks included."""
+    async def list_replicas(
+        self, homes: Container[PartitionId] | None = None, *, is_exact: bool = True
+    ) -> list[ReplicaKey]:
+        """Every replica directory, or those of some homes; deleted ones that still hold objects for forks included.
+
+        Without `is_exact` none of them is touched, and there may be keys that `load` finds nothing for: for passes that come
+        to each in its time, by which it may have gone anyway.
+        """
         ...
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:

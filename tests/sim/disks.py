@@ -52,9 +52,9 @@ class _Store:
         await self._pace.pass_(self._process)
         await self._inner.note_revision(revision)
 
-    async def list_replicas(self, homes=None) -> list[ReplicaKey]:
+    async def list_replicas(self, homes=None, *, is_exact=True) -> list[ReplicaKey]:
         await self._process.gate()
-        return await self._inner.list_replicas(homes)
+        return await self._inner.list_replicas(homes, is_exact=is_exact)
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:
         await self._process.gate()

@@ -66,8 +66,8 @@ class CountingStore(MemoryReplicaStore):
         vars(self).update(vars(like))
         self.listed = 0
 
-    async def list_replicas(self, homes=None):
-        found = await super().list_replicas(homes)
+    async def list_replicas(self, homes=None, *, is_exact=True):
+        found = await super().list_replicas(homes, is_exact=is_exact)
         self.listed += len(found)
         return found
 
@@ -93,9 +93,9 @@ def test_neither_a_node_that_comes_and_goes_nor_a_first_read_has_all_replicas_li
 class SlowStore(CountingStore):
     """As a disk with very many replicas: a listing takes ten seconds."""
 
-    async def list_replicas(self, homes=None):
+    async def list_replicas(self, homes=None, *, is_exact=True):
         await asyncio.sleep(10)
-        return await super().list_replicas(homes)
+        return await super().list_replicas(homes, is_exact=is_exact)
 
 
 def test_without_the_catalog_all_reads_of_unknown_names_share_one_pass_over_the_disk_and_none_waits_long() -> None:

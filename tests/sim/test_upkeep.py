@@ -168,10 +168,10 @@ class MoodyStore(MemoryReplicaStore):
         vars(self).update(vars(like))
         self.is_failing = True
 
-    async def list_replicas(self, homes=None) -> list[ReplicaKey]:
+    async def list_replicas(self, homes=None, *, is_exact=True) -> list[ReplicaKey]:
         if self.is_failing:
             raise MeshError("file operation failed", cause="Input/output error")
-        return await super().list_replicas(homes)
+        return await super().list_replicas(homes, is_exact=is_exact)
 
 
 def test_listing_that_fails_does_not_end_the_upkeep() -> None:

@@ -87,7 +87,7 @@ class FirstUse:
             return
         began_ms = self._clock.monotonic_ms()
         await until_swept()
-        waiting = await self._replicas.disk.store.list_replicas()
+        waiting = await self._replicas.disk.store.list_replicas(is_exact=False)
         count = len(waiting)
         while waiting:
             waiting = [key for key in waiting if not await self._is_looked_at(key)]

@@ -26,7 +26,7 @@ log = logging.getLogger("meshnode.engine")
 AGAIN_MS: Final = 1_000
 """Time between two looks for files that are missing: somebody's git may be about to put them there."""
 COUNT_MS: Final = 86_400_000
-"""Time until a node with very many replicas counts them again: that touches each of them."""
+"""Time until a node with very many replicas counts them again."""
 
 
 @dataclass(kw_only=True)
@@ -48,7 +48,7 @@ class LostFiles:
         while True:
             await elapse(clock, lambda: self.settings.quick_interval_ms, since_ms=began_ms)
             began_ms = clock.monotonic_ms()
-            keys = await self.replicas.disk.store.list_replicas()
+            keys = await self.replicas.disk.store.list_replicas(is_exact=False)
             if len(keys) > MANY:
                 del keys
                 await clock.sleep(COUNT_MS)

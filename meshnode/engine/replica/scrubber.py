@@ -155,7 +155,7 @@ class Scrubber:
 
     async def _list_turns(self, interval_ms: int, done_ms: int, *, until_ms: int) -> list[tuple[int, ReplicaKey]]:
         """Who is read when, up to a time, and the first one after it, which is waited for until the list is made anew."""
-        keys = await self._replicas.disk.store.list_replicas() if interval_ms else []
+        keys = await self._replicas.disk.store.list_replicas(is_exact=False) if interval_ms else []
         turns = await in_background(len(keys), in_turn, self._own, keys, interval_ms, done_ms)
         return turns[: bisect_left(turns, until_ms, key=lambda turn: turn[0]) + 1]
 
@@ -166,7 +166,7 @@ class Scrubber:
         while True:
             began_ms = self._clock.monotonic_ms()
             try:
-                keys = await self._replicas.disk.store.list_replicas()
+                keys = await self._replicas.disk.store.list_replicas(is_exact=False)
                 for key in keys:
                     is_in_use = self._activity.trouble_of(key, Trouble.DAMAGED) is not None
                     since_ms = self._clock.monotonic_ms()

@@ -132,7 +132,7 @@ class Upkeeper:
             if now_ms < due_ms and self.settings.packs_min == packs_min:
                 continue
             try:
-                keys = await self.replicas.disk.store.list_replicas()
+                keys = await self.replicas.disk.store.list_replicas(is_exact=False)
             except MeshError as error:
                 log.warning("upkeep_ended_early", extra={"error": str(error)})
                 continue

@@ -78,7 +78,7 @@ class UsageReporter:
         """Look at every replica on this node's disk. Raises OSError."""
         disk = self.replicas.disk
         sizes: Counter[PartitionId] = Counter()
-        keys = await disk.store.list_replicas()
+        keys = await disk.store.list_replicas(is_exact=False)
         for key in keys:
             since_ms = self.site.clock.monotonic_ms()
             with suppress(RepositoryNotFound):  # it has gone since they were listed

@@ -146,9 +146,10 @@ class Layout:
         """
         return _has_state(str(self.repository(key)))
 
-    def walk_keys(self, homes: Container[PartitionId] | None = None) -> Iterator[ReplicaKey]:
+    def walk_keys(self, homes: Container[PartitionId] | None = None, *, is_exact: bool = True) -> Iterator[ReplicaKey]:
         """Every replica, or those of some homes, in order of partition and id. Names that are no ids are passed over.
 
+        Without `is_exact` no directory is looked into, and one that is no replica is among them.
         There may be a hundred thousand: no `Path` is made.
         """
         for number in sorted({int(name) for name in _names(self.repositories) if name.isdecimal()}):
@@ -160,7 +161,7 @@ class Layout:
                     key = ReplicaKey(parse_partition_id(number), parse_repository_id(name))
                 except MeshError:
                     continue
-                if _has_state(f"{partition}/{name}"):
+                if not is_exact or _has_state(f"{partition}/{name}"):
                     yield key
 
     def has_dependents(self, key: ReplicaKey) -> bool:

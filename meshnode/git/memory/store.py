@@ -122,8 +122,11 @@ class MemoryReplicaStore:
         self._disk.check_space()
         self._disk.note_revision(revision)
 
-    async def list_replicas(self, homes: Container[PartitionId] | None = None) -> list[ReplicaKey]:
+    async def list_replicas(
+        self, homes: Container[PartitionId] | None = None, *, is_exact: bool = True
+    ) -> list[ReplicaKey]:
         """Every replica, or those of some homes, in order of partition and id."""
+        del is_exact  # memory has no directory that is no replica
         found = (key for key in self._disk.replicas if homes is None or key.home in homes)
         return sorted(found, key=lambda key: (key.home, key.repository))
 

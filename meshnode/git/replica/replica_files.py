@@ -75,13 +75,13 @@ class ReplicaFiles:
         self._listed: dict[ReplicaKey, ReplicaKey] = {}
         """Keys that were listed, so that lists share them: each pass over very many replicas keeps its list for days."""
 
-    async def list_keys(self, homes: Container[PartitionId] | None) -> list[ReplicaKey]:
+    async def list_keys(self, homes: Container[PartitionId] | None, *, is_exact: bool) -> list[ReplicaKey]:
         """List replicas as `Layout.walk_keys`, a step at a time.
 
         Very many take minutes on a cold disk. So all listings together have one thread, the others being for writes, and a
         node that stops waits for one step.
         """
-        walk = self.layout.walk_keys(homes)
+        walk = self.layout.walk_keys(homes, is_exact=is_exact)
         found: list[ReplicaKey] = []
         while True:
             async with self._listing:

@@ -134,9 +134,11 @@ class GitReplicaStore:
         await on_disk(notes.note_revision, revision)
         notes.count_note()
 
-    async def list_replicas(self, homes: Container[PartitionId] | None = None) -> list[ReplicaKey]:
+    async def list_replicas(
+        self, homes: Container[PartitionId] | None = None, *, is_exact: bool = True
+    ) -> list[ReplicaKey]:
         """Every replica, or those of some homes, in order of partition and id."""
-        return await self._replicas.list_keys(homes)
+        return await self._replicas.list_keys(homes, is_exact=is_exact)
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:
         """The replica's state, from memory where possible. Raises Corrupt."""

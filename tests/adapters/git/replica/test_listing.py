@@ -59,3 +59,11 @@ async def test_listings_on_a_slow_disk_leave_threads_to_others_and_end_with_the_
     homes.may_go_on.set()
     await asyncio.wait(listings)
     assert homes.asked == 1
+
+
+async def test_a_listing_that_need_not_be_exact_looks_into_no_replica(tmp_path: Path) -> None:
+    store, keys = filled(tmp_path, 3)
+    (tmp_path / f"repositories/0/{keys[1].repository}/mesh/state.json").unlink()
+    (tmp_path / "repositories/0/lost+found").mkdir()
+    assert await store.list_replicas() == [keys[0], keys[2]]
+    assert await store.list_replicas(is_exact=False) == keys
