@@ -26,7 +26,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
-from meshnode.base.errors import CatalogUnavailable, MeshError, NotFound
+from meshnode.base.errors import CatalogUnavailable, NotFound
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.catalog.checks import KEYS_MAX
 from meshnode.catalog.sqlite_checkpoints import Checkpoints
@@ -34,6 +34,7 @@ from meshnode.catalog.sqlite_schema import facts, open_connection
 from meshnode.ports import Compare, Delete, Entry, Put
 
 T = TypeVar("T")
+Transaction = tuple[Sequence[Compare], Sequence[Put | Delete]]
 
 CHANGES_MAX: Final = 10_000
 """Revisions a watch may be behind: a minute of a busy cluster; further behind it is told to read everything."""
@@ -55,7 +56,6 @@ _RANGE_FROM: Final = f"{_ENTRIES} ({_FIND} >= ?2 AND key < ?3 AND revision > ?4 
 _RANGE_AFTER: Final = _RANGE_FROM.replace(">= ?2", "> ?2")
 
 _ENDED: Final = "FROM leases WHERE ends_at_ms <= ?1 OR ends_at_ms > ?1 + ttl_ms"
-_IS_QUIET: Final = f"SELECT revision = ?2 AND NOT EXISTS (SELECT 1 {_ENDED}) FROM state"  # noqa: S608 - constants
 _CHANGES: Final = (
     f"SELECT revision || ' ' || trimmed || ' ' || EXISTS (SELECT 1 {_ENDED}) || ' ' || coalesce(("  # noqa: S608 - constants
     "SELECT group_concat(revision || ':' || hex(key)) FROM"
@@ -80,6 +80,8 @@ class Changes:
     """Everything up to here is in `keys`."""
     keys: tuple[tuple[int, str], ...]
     """(revision, key), put or deleted."""
+    is_whole: bool = True
+    """Nothing came after `revision`."""
     is_gap: bool = False
     """Some of it is forgotten; anything may have changed."""
     has_ended_lease: bool = False
@@ -134,30 +136,33 @@ class CatalogFile:
         if not trimmed <= after_revision <= revision:
             return Changes(revision=revision, keys=(), is_gap=True, has_ended_lease=bool(has_ended))
         pairs = (change.split(":") for change in found.split(",") if change)
-        rows = sorted((int(changed_at), bytes.fromhex(key).decode()) for changed_at, key in pairs)
-        if len(rows) == CHANGES_PAGE:
+        rows = sorted((int(changed_at), bytes.fromhex(key).decode(errors="replace")) for changed_at, key in pairs)
+        is_whole = len(rows) < CHANGES_PAGE
+        if not is_whole:
             # One revision has at most 64 keys, so a page always holds a whole revision before the last.
             revision = rows[-1][0] - 1
             rows = [row for row in rows if row[0] <= revision]
-        return Changes(revision=revision, keys=tuple(rows), has_ended_lease=bool(has_ended))
-
-    def is_quiet(self, revision: int) -> bool:
-        """Whether nothing changed after a revision, and no lease is over whose keys are still to be removed."""
-        return bool(self._ask(_IS_QUIET, self._now_ms(), revision))
+        return Changes(revision=revision, keys=tuple(rows), is_whole=is_whole, has_ended_lease=bool(has_ended))
 
     def revision(self) -> int:
         """Revision of the last change."""
         return int(self._ask("SELECT revision FROM state"))
 
-    def transact(self, compares: Sequence[Compare], writes: Sequence[Put | Delete]) -> int | None:
-        """Apply `writes` if `compares` hold; the revision, or None where one does not."""
+    def transact(self, transactions: Sequence[Transaction]) -> list[int | NotFound | None]:
+        """Apply the writes of each whose compares hold, one after the other and with one sync for all.
+
+        Of each: its revision; None where a compare does not hold; NotFound where it names a lease that has ended.
+        """
         with self._writing():
-            if not self._holds(compares):
-                return None
-            for lease in {write.lease for write in writes if isinstance(write, Put) and write.lease}:
-                if not self._connection.execute("SELECT 1 FROM leases WHERE lease = ?", (lease,)).fetchone():
-                    raise _CommitFirst(NotFound("the lease has ended", lease=lease))
-            return self._apply(writes)
+            return [self._transact(compares, writes) for compares, writes in transactions]
+
+    def _transact(self, compares: Sequence[Compare], writes: Sequence[Put | Delete]) -> int | NotFound | None:
+        if not self._holds(compares):
+            return None
+        for lease in {write.lease for write in writes if isinstance(write, Put) and write.lease}:
+            if not self._connection.execute("SELECT 1 FROM leases WHERE lease = ?", (lease,)).fetchone():
+                return NotFound("the lease has ended", lease=lease)
+        return self._apply(writes)
 
     def open_lease(self, ttl_ms: int) -> int:
         """Start a lease."""
@@ -241,24 +246,18 @@ class CatalogFile:
     @contextlib.contextmanager
     def _writing(self) -> Iterator[None]:
         """A write transaction that begins by removing what leases that are over leave behind."""
-        refusal: MeshError | None = None
         with facts(self._path), self._checkpoints.kept_away(self._lock_deadline_s):
             self._check_place()
             self._retrying(lambda: self._connection.execute("BEGIN IMMEDIATE"))
             try:
                 self._end_leases(self._ended_leases())
-                try:
-                    yield
-                except _CommitFirst as late:
-                    refusal = late.error
+                yield
                 with facts(self._path, is_committing=True):
                     self._connection.execute("COMMIT")
             finally:
                 if self._connection.in_transaction:
                     self._connection.execute("ROLLBACK")
         self._checkpoints.note_write()
-        if refusal is not None:
-            raise refusal
 
     def _retrying(self, work: Callable[[], T]) -> T:
         """Do what needs a lock, waiting for it in short, even steps.
@@ -287,14 +286,6 @@ class CatalogFile:
             raise CatalogUnavailable("the catalog's file was replaced; restart this node", path=str(self._path))
 
 
-class _CommitFirst(Exception):
-    """Refuse the caller's writes, but keep the removal of ended leases."""
-
-    def __init__(self, error: MeshError) -> None:
-        super().__init__()
-        self.error = error
-
-
 def _marks(mark: str, count: int) -> str:
     return ", ".join([mark] * count)
 
@@ -302,7 +293,10 @@ def _marks(mark: str, count: int) -> str:
 def _parse_entries(text: str | None) -> list[Entry]:
     """The entries in an answer to `_ENTRIES`, which promises no order."""
     rows = (row.split(" ") for row in text.split(",")) if text else ()
-    return [Entry(bytes.fromhex(key).decode(), bytes.fromhex(value), int(revision)) for key, value, revision in rows]
+    return [
+        Entry(bytes.fromhex(key).decode(errors="replace"), bytes.fromhex(value), int(revision))
+        for key, value, revision in rows
+    ]
 
 
 def _prefix_end(prefix: str) -> str:

@@ -43,7 +43,7 @@ def log_bytes(path: Path) -> int:
 
 def write(file: CatalogFile, times: int) -> None:
     for number in range(times):
-        file.transact([], [Put("key", b"%d" % number)])
+        file.transact([([], [Put("key", b"%d" % number)])])
 
 
 def test_the_log_does_not_grow_for_ever_whoever_writes(path: Path, open_file: Open) -> None:

@@ -17,9 +17,10 @@ from pathlib import Path
 
 import pytest
 
-from meshnode.base.errors import CatalogUnavailable, Corrupt, InvalidRequest, NewerFormat, OutcomeUnknown
-from meshnode.catalog.sqlite import QUEUE_MAX, SqliteCatalog
+from meshnode.base.errors import CatalogUnavailable, Corrupt, InvalidRequest, NewerFormat, NotFound, OutcomeUnknown
+from meshnode.catalog.sqlite import SqliteCatalog
 from meshnode.catalog.sqlite_file import CHANGES_MAX, boottime_ms
+from meshnode.catalog.sqlite_worker import QUEUE_MAX
 from meshnode.ports import Compare, Delete, Put, WatchEvent
 
 DEADLINE_S = 15.0
@@ -313,10 +314,11 @@ async def test_a_write_that_began_and_does_not_end_is_unknown_and_one_behind_it_
     catalog = await SqliteCatalog.open(path, deadline_ms=1_000, now_ms=clock)
     clock.is_free.clear()
     stuck = asyncio.ensure_future(catalog.transact([], [Put("a", b"1")]))
+    await asyncio.to_thread(clock.is_asked.wait, DEADLINE_S)
     behind = asyncio.ensure_future(catalog.transact([], [Put("b", b"1")]))
     cancelled = asyncio.ensure_future(catalog.transact([], [Put("c", b"1")]))
     try:
-        await asyncio.to_thread(clock.is_asked.wait, DEADLINE_S)
+        await asyncio.sleep(0)
         cancelled.cancel()
         with pytest.raises(asyncio.CancelledError):
             await cancelled
@@ -332,6 +334,30 @@ async def test_a_write_that_began_and_does_not_end_is_unknown_and_one_behind_it_
         clock.is_free.set()
     await catalog.transact([], [Put("d", b"1")])
     assert [await value_of(catalog, key) for key in "abcd"] == [b"1", None, None, b"1"]
+    await catalog.close()
+
+
+async def test_writes_that_wait_together_share_a_commit_and_each_has_its_own_outcome(path: Path) -> None:
+    clock = StuckClock()
+    catalog = await SqliteCatalog.open(path, now_ms=clock, deadline_ms=60_000)
+    statements: list[str] = []
+    catalog._writer._file._connection.set_trace_callback(statements.append)
+    clock.is_free.clear()
+    first = asyncio.ensure_future(catalog.transact([], [Put("a", b"1")]))
+    await asyncio.to_thread(clock.is_asked.wait, DEADLINE_S)
+    others = asyncio.gather(
+        catalog.transact([Compare("b", 0)], [Put("b", b"first")]),
+        catalog.transact([Compare("b", 0)], [Put("b", b"second")]),
+        catalog.transact([], [Put("c", b"1"), Put("d", b"1", lease=77)]),
+        catalog.transact([Compare("b", 2)], [Put("e", b"1")]),
+        return_exceptions=True,
+    )
+    await asyncio.sleep(0)
+    clock.is_free.set()
+    won, lost, refused, later = await others
+    assert (await first, won, lost, type(refused), later) == (1, 2, None, NotFound, 3)
+    assert [await value_of(catalog, key) for key in "bcde"] == [b"first", None, None, b"1"]
+    assert statements.count("COMMIT") == 2
     await catalog.close()
 
 
@@ -356,8 +382,8 @@ async def test_closing_takes_back_what_waits(path: Path) -> None:
     clock.is_free.clear()
     try:
         running = asyncio.ensure_future(catalog.transact([], [Put("a", b"1")]))
-        waiting = asyncio.ensure_future(catalog.transact([], [Put("b", b"1")]))
         await asyncio.to_thread(clock.is_asked.wait, DEADLINE_S)
+        waiting = asyncio.ensure_future(catalog.transact([], [Put("b", b"1")]))
         closing = asyncio.ensure_future(catalog.close())
         with pytest.raises(CatalogUnavailable, match="closed"):
             await waiting
@@ -427,6 +453,25 @@ async def test_a_watch_keeps_its_place_while_the_file_is_away(catalog: SqliteCat
         assert (await waiting).key == "a/1"
 
 
+async def resting(catalog: SqliteCatalog, count: int, revision: int = 0) -> None:
+    while sum(watch.revision >= revision for watch in catalog._resting) < count:
+        await catalog.get(["a"])
+
+
+async def test_a_watch_rests_through_changes_of_others_and_does_not_fall_behind_by_them(catalog: SqliteCatalog) -> None:
+    async with asyncio.timeout(DEADLINE_S), contextlib.aclosing(catalog.watch("a/")) as hints:
+        await anext(hints)
+        waiting = asyncio.ensure_future(anext(hints))
+        await resting(catalog, 1)
+        (watch,) = catalog._resting
+        woken = asyncio.ensure_future(watch.is_woken.wait())
+        await resting(catalog, 1, await catalog.transact([], [Put("b/1", b"")]))
+        assert not woken.done()
+        revision = await catalog.transact([], [Put("b/2", b""), Put("a/1", b"")])
+        assert await waiting == WatchEvent("a/1", revision)
+        await woken
+
+
 async def test_a_watch_outlives_a_moment_in_which_the_file_could_not_be_read(
     catalog: SqliteCatalog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -435,13 +480,14 @@ async def test_a_watch_outlives_a_moment_in_which_the_file_could_not_be_read(
 
     def fail(_revision: int) -> bool:
         has_failed.set()
-        raise Corrupt("a page cannot be read")
+        raise CatalogUnavailable("a page cannot be read")
 
     async with asyncio.timeout(DEADLINE_S), contextlib.aclosing(catalog.watch("a/")) as hints:
         assert (await anext(hints)).key == ""
         with monkeypatch.context() as broken:
-            broken.setattr(catalog._at_once, "is_quiet", fail)
+            waiting = asyncio.ensure_future(anext(hints))
+            await resting(catalog, 1)
+            broken.setattr(catalog._at_once, "changes", fail)
             await has_failed.wait()
-        waiting = asyncio.ensure_future(anext(hints))
         await catalog.transact([], [Put("a/b", b"")])
         assert (await waiting).key == "a/b"
