@@ -105,6 +105,7 @@ class RecordSummary(NamedTuple):
 
     repository: RepositoryId
     partition: PartitionId
+    round_id: RoundId | None
     inconsistent: frozenset[NodeId]
     state: RepositoryState
     is_live: bool
@@ -294,7 +295,7 @@ def decode_record(value: bytes) -> Record:
 
 @lru_cache(1)  # one follower after the other asks
 def summarise_record(value: bytes) -> RecordSummary:
-    """Part of a record's JSON, in a third of the time; the rest is not checked. Raises Corrupt."""
+    """Part of a record's JSON, in half the time; the rest is not checked. Raises Corrupt."""
     return decode(value, "record", _summary)
 
 
@@ -303,6 +304,7 @@ def _summary(fields: Fields) -> RecordSummary:
     return RecordSummary(
         repository,
         parse_partition_id(fields.number("partition")),
+        fields.optional("round_id", parse_round_id),
         frozenset(fields.all_parsed("inconsistent", parse_node_id)),
         state,
         state is RepositoryState.ACTIVE and not is_soft_deleted(repository, RepositoryName(fields.text("name"))),

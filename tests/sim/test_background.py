@@ -262,6 +262,31 @@ def test_a_partition_that_changes_is_read_alone() -> None:
     play(story)
 
 
+def test_a_record_is_not_read_again_where_the_replica_has_applied_the_round_that_changed_it() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        read: list[str] = []
+
+        async def note(call: CatalogCall) -> None:
+            read.extend(call.keys)
+
+        cluster.hooks[N3] = note
+        await cluster.crash("n3")
+        sweeper = (await cluster.restart("n3")).sweeper
+        await cluster.create("n1", NAME)
+        record = await cluster.wait_until_consistent(NAME)
+        await cluster.clock.sleep(10_000)
+        key = keys.record_key(record.repository)
+        read.clear()
+        sweeper.took(key, encode_record(record))
+        assert await sweeper.sweep() == 0
+        assert key not in read
+        sweeper.took(key, encode_record(replace(record, inconsistent=frozenset({N3}))))
+        await sweeper.sweep()
+        assert key in read
+
+    play(story)
+
+
 def test_a_look_that_was_broken_off_is_made_up_for() -> None:
     """What was still to be looked at then was forgotten for a day."""
 
@@ -279,7 +304,7 @@ def test_a_look_that_was_broken_off_is_made_up_for() -> None:
         record = await cluster.wait_until_consistent(NAME)
         await cluster.clock.sleep(60_000)
         sweeper = cluster.engine("n3").sweeper
-        sweeper.took(keys.record_key(record.repository), encode_record(record))
+        sweeper.took(keys.record_key(record.repository), encode_record(replace(record, round_id="f" * 32)))
         is_refused = True
         with pytest.raises(Forbidden):
             await sweeper.sweep()

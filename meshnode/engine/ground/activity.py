@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -11,6 +12,7 @@ from meshnode.ports import Clock, RepairProgress, ReplicaTrouble, Trouble
 SelfCheck = Callable[[], tuple[Sequence[str], Sequence[str]]]
 """What keeps others from working with this node, and what soon will; each with what to do. Quick: asked all the time."""
 
+BUSY_WRITES: Final = 20
 _LONG_MS: Final = 86_400_000
 """A time longer than anything that a draining node lets go on."""
 
@@ -23,7 +25,7 @@ class NodeActivity:
         self._is_started = False
         self._is_stopping = False
         self._resting_since_ms: int | None = None
-        self._written_ms: int | None = None
+        self._written_ms: deque[int] = deque(maxlen=BUSY_WRITES)
         self._counters: list[Callable[[], int]] = []
         self._work_counters: list[Callable[[], int]] = []
         self._repairs: dict[ReplicaKey, RepairProgress] = {}
@@ -110,11 +112,15 @@ class NodeActivity:
 
     def note_write(self) -> None:
         """Note that this node takes part in a write just now."""
-        self._written_ms = self._clock.monotonic_ms()
+        self._written_ms.append(self._clock.monotonic_ms())
 
     def has_written_within(self, time_ms: int) -> bool:
         """Whether it did so lately."""
-        return self._written_ms is not None and self._clock.monotonic_ms() - self._written_ms < time_ms
+        return bool(self._written_ms) and self._clock.monotonic_ms() - self._written_ms[-1] < time_ms
+
+    def is_busy(self) -> bool:
+        """Whether it took part in `BUSY_WRITES` within the last second."""
+        return len(self._written_ms) == BUSY_WRITES and self._clock.monotonic_ms() - self._written_ms[0] < 1_000
 
     def note_repair(self, progress: RepairProgress) -> None:
         """Show a repair's progress."""

@@ -23,7 +23,14 @@ from meshnode.config import ReplicationSettings
 from meshnode.core.catalog_age import Line
 from meshnode.core.keys import RECORDS, record_key
 from meshnode.core.partition import Partition
-from meshnode.core.record import Record, RepositoryState, consistent_nodes, decode_record, summarise_record
+from meshnode.core.record import (
+    Record,
+    RecordSummary,
+    RepositoryState,
+    consistent_nodes,
+    decode_record,
+    summarise_record,
+)
 from meshnode.core.repair import matches
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
@@ -41,8 +48,8 @@ log = logging.getLogger("meshnode.engine")
 
 REST_FACTOR: Final = 4
 """Looks take a fifth of the time at most, however many replicas wait for one."""
-BUSY_MS: Final = 1_000
-"""For so long after a write, replicas at rest come a page for each `replication.repair_sweep_ms`, and no faster."""
+BUSY_PAGE: Final = 16
+"""Replicas at rest that a node looks at for each `replication.repair_sweep_ms` while it is busy with writes."""
 
 
 class Sweeper:
@@ -77,8 +84,8 @@ class Sweeper:
         self._on_read_again = on_read_again
         self._is_read = False
         self._is_swept = asyncio.Event()
-        self._open: dict[RepositoryId, None] = {}
-        """Repositories to be looked at in the next sweep."""
+        self._open: dict[RepositoryId, RecordSummary | None] = {}
+        """Repositories to be looked at in the next sweep; of those that have changed, what their record said then."""
         self._resting: deque[RepositoryId] = deque()
         """Repositories that nothing is known against, of which each sweep takes some."""
         self._is_reading = False
@@ -124,7 +131,7 @@ class Sweeper:
             if self._is_reading and self._site.own not in record.inconsistent:
                 self._resting.append(record.repository)
             else:
-                self._open[record.repository] = None
+                self._open[record.repository] = record
 
     def _note_roles(self) -> None:
         """Have everything looked at in partitions that this node has another role in than before."""
@@ -160,14 +167,11 @@ class Sweeper:
             began_ms = clock.monotonic_ms()
             try:
                 await self.sweep()
-                if self._resting and not self._is_busy():
+                if self._resting and not self._activity.is_busy():
                     self.want_sweep()
             except CatalogUnavailable as error:
                 log.warning("sweep_postponed", extra={"error": str(error)})
             await rest(clock, REST_FACTOR, since_ms=began_ms)
-
-    def _is_busy(self) -> bool:
-        return self._activity.has_written_within(BUSY_MS)
 
     async def until_swept(self) -> None:
         """Return when every record was looked at once since the start."""
@@ -179,16 +183,19 @@ class Sweeper:
         A record or replica that cannot be read keeps none of the others from it.
         """
         self._note_roles()
-        count = KEYS_AT_ONCE if self._is_busy() else max(KEYS_AT_ONCE, len(self._open))
+        count = BUSY_PAGE if self._activity.is_busy() else max(KEYS_AT_ONCE, len(self._open))
         for _ in range(min(len(self._resting), count)):
             self._open[self._resting.popleft()] = None
         waiting, is_all = list(self._open), self._is_read and not self._is_reading and not self._resting
         for start in range(0, len(waiting), KEYS_AT_ONCE):
             began_ms = self._site.clock.monotonic_ms()
             undone = dict.fromkeys(waiting[start : start + KEYS_AT_ONCE])
-            for repository in undone:
-                self._open.pop(repository, None)  # before the reading: what changes after it is to be looked at again
+            # Taken out before the reading: what changes after it is to be looked at again.
+            told = [self._open.pop(repository, None) for repository in undone]
             try:
+                for record in told:
+                    if record is not None and await self._has_followed(record):
+                        del undone[record.repository]
                 for repository, entry in zip(list(undone), await self._read(list(undone)), strict=True):
                     if entry is None or await self._look(entry.key, entry.value):
                         del undone[repository]
@@ -201,7 +208,24 @@ class Sweeper:
         return len(self._open)
 
     async def _read(self, repositories: Sequence[RepositoryId]) -> list[Entry | None]:
-        return await self._site.catalog.get([record_key(repository) for repository in repositories])
+        return (
+            await self._site.catalog.get([record_key(repository) for repository in repositories])
+            if repositories
+            else []
+        )
+
+    async def _has_followed(self, record: RecordSummary) -> bool:
+        """Whether a replica that was consistent has applied the round that changed its record, as nearly all have."""
+        key = ReplicaKey(
+            record.partition, record.repository
+        )  # one that lives elsewhere is not found so, and is looked at
+        if not record.is_live or self._site.own in record.inconsistent or not self._activity.consistent_since_ms(key):
+            return False
+        try:
+            state = await self._replicas.disk.store.load(key)
+        except MeshError:
+            return False
+        return state is not None and state.round_id == record.round_id
 
     async def _look(self, key: str, value: bytes) -> bool:
         """Whether there is nothing to do about a record now or later."""
