@@ -18,6 +18,7 @@ from meshnode.core.targets import partition_with_target
 from meshnode.engine.replica.catalog_age import CatalogOlder
 from meshnode.engine.replica.first_look import FirstLook
 from meshnode.engine.replica.first_use import FirstUse
+from meshnode.engine.replica.recovery import Recovery
 from meshnode.engine.replica.run_notes import INTERVAL_MS
 from meshnode.engine.replica.sweep import Sweeper
 from meshnode.ports import Compare, Put
@@ -82,7 +83,7 @@ def test_a_start_looks_at_what_happened_and_later_at_the_others_once(looks: list
 
 
 def test_after_a_long_absence_repair_comes_to_what_a_start_had_no_time_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("meshnode.engine.replica.recovery.CHANGED_FIRST_MAX", 1)
+    monkeypatch.setattr("meshnode.engine.replica.recovery.FIRST_MAX", 1)
 
     async def never(_self: Sweeper) -> int:
         return 1
@@ -97,6 +98,26 @@ def test_after_a_long_absence_repair_comes_to_what_a_start_had_no_time_for(monke
         await cluster.restart("n3")
         for name in RESTING[:4]:
             await cluster.wait_until_consistent(name, within_ms=5_000)
+
+    play(story)
+
+
+def test_a_start_after_a_busy_time_looks_at_few_and_first_at_what_it_has_missed(
+    looks: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("meshnode.engine.replica.recovery.FIRST_MAX", 1)
+
+    async def story(cluster: MemoryCluster) -> None:
+        await rest(cluster)
+        for name in RESTING:
+            await cluster.set_ref("n1", name, A)
+            await cluster.wait_until_consistent(name)
+        await cluster.crash("n3")
+        await cluster.set_ref("n1", RESTING[7], B)
+        looks.clear()
+        monkeypatch.setattr(Recovery, "_look_at_others", lambda *_: asyncio.sleep(0))
+        await cluster.restart("n3")
+        assert looks == [RESTING[7]]
 
     play(story)
 
@@ -295,11 +316,12 @@ def test_what_changes_does_not_wait_for_the_look_at_all_that_rests(looks, monkey
     play(story)
 
 
-@pytest.mark.parametrize(("is_busy", "counts"), [(False, {len(RESTING)}), (True, {2, 3, 4})])
-def test_the_look_at_all_that_rests_gives_way_to_writes_and_ends_all_the_same(
-    looks, monkeypatch: pytest.MonkeyPatch, is_busy: bool, counts: set[int]
+@pytest.mark.parametrize(("pause_ms", "counts"), [(200, {len(RESTING)}), (20, {2, 3, 4})])
+def test_the_look_at_all_that_rests_gives_way_to_many_writes_and_ends_all_the_same(
+    looks, monkeypatch: pytest.MonkeyPatch, pause_ms: int, counts: set[int]
 ) -> None:
     monkeypatch.setattr("meshnode.engine.replica.sweep.KEYS_AT_ONCE", 1)
+    monkeypatch.setattr("meshnode.engine.replica.sweep.BUSY_PAGE", 1)
 
     async def story(cluster: MemoryCluster) -> None:
         await rest(cluster)
@@ -308,9 +330,9 @@ def test_the_look_at_all_that_rests_gives_way_to_writes_and_ends_all_the_same(
         sweep_ms = engine.sweeper._settings.repair_sweep_ms
 
         async def write() -> None:
-            while is_busy:
+            while True:
                 engine.activity.note_write()
-                await cluster.clock.sleep(100)
+                await cluster.clock.sleep(pause_ms)
 
         writing = asyncio.create_task(write())
         await cluster.clock.sleep(3 * sweep_ms + sweep_ms // 2)

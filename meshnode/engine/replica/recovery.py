@@ -1,7 +1,7 @@
 """Start-up: what may have been interrupted is finished or undone before anything is served, the rest before its first use.
 
     first of all: what does the disk tell of the run before? (port ReplicaStore, `last_run`)
-    little has happened since --> look at the replicas that were changed about then, and at those whose records were since;
+    little has happened since --> look at the replicas that were changed about then, or whose records were since, up to a limit;
                                   the others wait for their first use, or for their turn (first_use.py)
     else, everything first    --> is the catalog as new as the replicas? (catalog_age.py) --> every replica --> where the disk
                                   is new: rounds that are being decided are fenced off, since this node may have voted for
@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final, TypeVar
 
-from meshnode.base.errors import CatalogUnavailable, OutcomeUnknown, ReplicaBehind
+from meshnode.base.errors import CatalogUnavailable, MeshError, OutcomeUnknown, ReplicaBehind
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.formats import LATER_LOOKS
 from meshnode.core.keys import RECORDS
@@ -39,8 +39,8 @@ log = logging.getLogger("meshnode.engine")
 LOOKS_AT_ONCE: Final = 8
 CATALOG_PAUSE_MS: Final = 500
 PAGE: Final = 500
-CHANGED_FIRST_MAX: Final = 500
-"""Replicas with changed records that are looked at before the node serves; after a long absence repair comes to the others."""
+FIRST_MAX: Final = 200
+"""Replicas that are looked at before the node serves, a second's work; after a busy time or a long absence the others follow at once."""
 
 T = TypeVar("T")
 
@@ -67,16 +67,26 @@ class Recovery:
         last = await self.store.last_run()
         if await self._retrying(partial(self._may_look_later, last)):
             changed = await self._retrying(partial(self._changed_since, last.revision))
-            looked = dict.fromkeys((*last.touched, *changed[:CHANGED_FIRST_MAX]))
+            missed = [record.key for record in changed if self.site.own in record.inconsistent]
+            keys = list(dict.fromkeys((*missed, *last.touched, *(record.key for record in changed))))
+            looked = keys[:FIRST_MAX]
             try:
                 await self._each(looked, self.first_use.ready)
             except ReplicaBehind:  # of a record that is older than the replica
                 await self._retrying(self.age.check)
-            for key in changed[CHANGED_FIRST_MAX:]:  # the sweep of everything would come to them too, but much later
-                self.look.repairs.enqueue(key, "its record changed while this node was away")
+            if others := keys[FIRST_MAX:]:
+                self.site.supervisor.spawn("first-looks", self._look_at_others(others))
             log.info("recovered", extra={"replicas": len(looked), "others": "before their first use"})
         else:
             await self._look_at_everything()
+
+    async def _look_at_others(self, keys: Iterable[ReplicaKey]) -> None:
+        """One after the other, beside requests. The sweep of everything would come to them too, but much later."""
+        for key in keys:
+            try:
+                await self._retrying(partial(self.first_use.ready, key))
+            except MeshError as error:
+                log.info("first_look_postponed", extra={"repository": key.repository, "error": str(error)})
 
     async def _may_look_later(self, last: LastRun) -> bool:
         """Whether replicas that nothing happened to may wait."""
@@ -85,11 +95,11 @@ class Recovery:
         now = await self.site.catalog.transact([], [])
         return now is not None and now >= last.revision
 
-    async def _changed_since(self, revision: int) -> list[ReplicaKey]:
-        """Replicas of this node whose records have changed."""
+    async def _changed_since(self, revision: int) -> list[Record]:
+        """The records of this node's replicas that have changed."""
         pages = read_pages(self.site.catalog, RECORDS, since=revision)
         records = [decode_record(entry.value) async for entry in pages]
-        return [record.key for record in records if self._is_here(record)]
+        return [record for record in records if self._is_here(record)]
 
     def _is_here(self, record: Record) -> bool:
         partition = self.membership.partitions().get(record.partition)
