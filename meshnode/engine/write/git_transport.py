@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Collection
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
@@ -37,6 +37,7 @@ from meshnode.engine.write.api_writes import ApiWrites
 from meshnode.engine.write.begun_answer import begun
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.first_push import FirstPush
+from meshnode.engine.write.lone_writers import LoneWriters
 from meshnode.engine.write.push import PushRun
 from meshnode.engine.write.push_attempts import ELSEWHERE, PushAttempts
 from meshnode.engine.write.shared_rounds import SharedRounds
@@ -74,6 +75,7 @@ class GitTransport:
     push_protocol: PushProtocol
     fetch_protocol: FetchProtocol
     readers: Readers
+    _lone: LoneWriters = field(default_factory=LoneWriters, init=False)
 
     async def info_refs(self, request: TransportRequest, service: GitService) -> TransportReply:
         """The advertisement that starts a fetch or a push."""
@@ -149,25 +151,41 @@ class GitTransport:
         if request.is_small:
             request = replace(request, is_small=self.shared.is_allowed and await kept.complete())
             sent = kept.again() if request.is_small else kept.going_on()
-        reply = await self._lead(request, sent)
+        outcome = PushOutcome()
+        reply = await self._lead(request, sent, awaited=outcome)
         attempts = PushAttempts(
             request=request,
             body=kept,
             reply=reply,
+            outcome=outcome,
             lead=self._lead,
             protocol=self.push_protocol,
             suspect=self.membership.suspect,
             clock=self.site.clock,
             meter=self.site.meter,
         )
-        return replace(reply, body=attempts, outcome=attempts.outcome)
+        return replace(reply, body=attempts, outcome=outcome)
 
     async def _lead(
-        self, request: TransportRequest, body: AsyncIterator[bytes], asked: Collection[NodeId] = ()
+        self,
+        request: TransportRequest,
+        body: AsyncIterator[bytes],
+        asked: Collection[NodeId] = (),
+        *,
+        awaited: PushOutcome | None = None,
     ) -> TransportReply:
+        """Find a leader, one of `asked` only where there is no other. `awaited`: the outcome of a push that has just come in."""
         errors = _Errors()
         nodes, known = ([self.site.own], None) if request.is_forwarded else await self.router.leaders(request.name)
-        nodes = sorted(nodes, key=lambda node: node in asked)
+        if (
+            awaited
+            and known
+            and self._lone.enter(known, awaited)
+            and request.is_small
+            and self.router.is_own_likely(request.name)
+        ):
+            nodes.sort(key=lambda node: node != self.site.own)
+        nodes.sort(key=lambda node: node in asked)
         small = b"".join([data async for data in body]) if request.is_small else b""
         for node in nodes:
             try:

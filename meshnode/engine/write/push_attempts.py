@@ -67,13 +67,14 @@ class PushAttempts:
         request: TransportRequest,
         body: KeptBody,
         reply: TransportReply,
+        outcome: PushOutcome,
         lead: Lead,
         protocol: PushProtocol,
         suspect: Callable[[NodeId], None],
         clock: Clock,
         meter: Meter,
     ) -> None:
-        """`reply` is the first leader's; `suspect` is told of each that failed, for the sake of other requests."""
+        """`reply` is the first leader's; `outcome` is filled in at the end; `suspect` is told of each that failed, for the sake of other requests."""
         self._request = request
         self._body = body
         self._reply = reply
@@ -90,7 +91,7 @@ class PushAttempts:
         self._unknown: OutcomeUnknown | None = None
         """Why it is not known whether an attempt took effect."""
         self._answer = self._run()
-        self.outcome: Final = PushOutcome()
+        self.outcome: Final = outcome
 
     def __aiter__(self) -> PushAttempts:
         return self

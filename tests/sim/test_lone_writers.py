@@ -1,0 +1,68 @@
+"""Who pushes to a repository alone has the pushes led where they come in; writers at several nodes share one leader."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from types import SimpleNamespace
+
+from meshnode.engine.write.lone_writers import IN_A_ROW
+from tests.sim.memory_cluster import MemoryCluster
+from tests.sim.pushes import in_pieces, push_bytes, request
+from tests.sim.test_cluster import NAME, play
+from tests.sim.test_shared_rounds import begin, branch, oid
+from tests.sim.test_slow_leaders import SlowLeaders
+
+
+async def led_by(cluster: MemoryCluster, at: str, number: int) -> str:
+    """Push as a client does; who led that."""
+    wanted = replace(request(NAME), is_small=True, is_forwarded=False)
+    body = push_bytes([(branch(number), "", oid(number))])
+    reply = await cluster.engine(at).transport.receive_pack(wanted, in_pieces(body))
+    assert f"ok {branch(number)}".encode() in b"".join([data async for data in reply.body])
+    return reply.outcome.node
+
+
+async def nodes(cluster: MemoryCluster) -> list[str]:
+    """The usual leader first."""
+    await begin(cluster)
+    for node in cluster.running():
+        cluster.engine(node).transport.remote = SimpleNamespace(receive_small_pack=SlowLeaders(cluster)._lead)
+    return (await cluster.engine("n1").router.leaders(NAME))[0]
+
+
+def test_a_lone_writer_saves_the_hop_until_somebody_else_writes() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        usual, own, other = await nodes(cluster)
+        assert [await led_by(cluster, own, number) for number in range(1, IN_A_ROW + 3)] == [usual] * IN_A_ROW + [
+            own
+        ] * 2
+        assert await led_by(cluster, other, 10) == usual
+        assert await led_by(cluster, own, 11) == usual
+        assert (await cluster.wait_until_consistent(NAME)).inconsistent == frozenset()
+
+    play(story)
+
+
+def test_a_push_that_meets_a_lone_writers_at_another_node_is_written_as_well() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        usual, own, _ = await nodes(cluster)
+        for number in range(1, IN_A_ROW + 1):
+            await led_by(cluster, own, number)
+        assert await asyncio.gather(led_by(cluster, own, 10), led_by(cluster, usual, 11)) == [own, usual]
+        await cluster.wait_until_consistent(NAME)
+        assert {branch(10), branch(11)} <= (await cluster.read_all(own, NAME)).keys()
+
+    play(story)
+
+
+def test_writers_at_all_nodes_stay_with_one_leader() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        everyone = await nodes(cluster)
+
+        async def writer(place: int) -> set[str]:
+            return {await led_by(cluster, everyone[place % 3], 100 * place + number) for number in range(1, 11)}
+
+        assert await asyncio.gather(*map(writer, range(6))) == [{everyone[0]}] * 6
+
+    play(story)
