@@ -2,7 +2,7 @@
 
     a round that is alone     goes, unless such a wait is running
     one that meets another    goes, and begins a wait for company (`base/company.py`)
-    those that come in it     go at its end, which begins the next one
+    those that come in it     go at its end, or when they are enough, which begins the next one
 
 A signed call costs as much as two small rounds do. Where work queues for the processor, a round that waits for others loses less than
 all of them gain. What is said of a round holds for all nodes: else its last vote would come a wait after its quorum.
@@ -21,6 +21,8 @@ from meshnode.base.ids import RoundId
 TURNS: Final = 60
 """A third of those that a write takes on a busy node."""
 GATHER_MS_MAX: Final = 250
+ENOUGH: Final = 8
+"""So many rounds end a wait: more would save little, and leave the other nodes idle meanwhile."""
 
 
 class Gathering:
@@ -33,14 +35,18 @@ class Gathering:
         self._votes: Counter[RoundId] = Counter()
         """How many votes each round waits for."""
         self._held: set[RoundId] = set()
-        self._is_waiting = False
+        self._timer: asyncio.TimerHandle | None = None
+        """Ends the wait that is running."""
 
     def enter(self, round_id: RoundId) -> bool:
         """Note that a round wants a node's vote, until `leave`; whether it is held."""
         self._votes[round_id] += 1
         if self._votes[round_id] == 1:
-            if self._is_waiting:
+            if self._timer is not None:
                 self._held.add(round_id)
+                if len(self._held) == ENOUGH:
+                    self._timer.cancel()
+                    self._timer = asyncio.get_running_loop().call_later(0, self._end)
             elif len(self._votes) > 1:
                 self._begin()
         return round_id in self._held
@@ -53,11 +59,10 @@ class Gathering:
 
     def _begin(self) -> None:
         if wait_ms := self._wait.begin_ms():
-            self._is_waiting = True
-            asyncio.get_running_loop().call_later(wait_ms / 1_000, self._end)
+            self._timer = asyncio.get_running_loop().call_later(wait_ms / 1_000, self._end)
 
     def _end(self) -> None:
-        held, self._held, self._is_waiting = self._held, set(), False
+        held, self._held, self._timer = self._held, set(), None
         if len(held) > 1:
             self._begin()
         self._on_end()

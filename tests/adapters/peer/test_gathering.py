@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 
 from meshnode.base.ids import NodeId
-from meshnode.peer.gathering import GATHER_MS_MAX, Gathering
+from meshnode.peer.gathering import ENOUGH, GATHER_MS_MAX, Gathering
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
@@ -65,7 +65,7 @@ def test_a_round_that_is_alone_waits_for_nothing_however_busy_its_node_is():
 def test_a_busy_node_makes_few_calls_and_those_to_all_nodes_together():
     """Else the second vote would come so long after the first that its replica were left out."""
     calls, waits = write(16, 0.002)
-    assert max(calls.values()) < 2 * WRITES
+    assert max(calls.values()) < 16 * WRITES / (ENOUGH - 1)
     assert max(abs(one - other) for one, other in waits) < 0.04
 
 
@@ -94,5 +94,20 @@ def test_a_node_that_was_busy_a_while_ago_holds_no_round():
         gathering = await crowded()
         await asyncio.sleep(10)
         assert not any(gathering.enter(name) for name in ("one", "two", "three"))
+
+    run_virtual(story())
+
+
+def test_a_wait_ends_as_soon_as_enough_rounds_have_come():
+    async def story():
+        gathering = await crowded()
+        ended = []
+        gathering._on_end = lambda: ended.append(True)
+        for number in range(ENOUGH - 1):  # one was held before
+            await asyncio.sleep(0.001)
+            assert not ended
+            assert gathering.enter(f"more {number}")
+        await asyncio.sleep(0.001)
+        assert ended == [True]
 
     run_virtual(story())
