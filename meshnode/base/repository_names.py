@@ -21,6 +21,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Iterator
+from functools import lru_cache
 from itertools import groupby
 from typing import Final
 
@@ -51,7 +52,12 @@ _REPLACED: Final = "\0"
 
 def is_plain(name: str) -> bool:
     """Whether the first release took the name."""
-    return len(name) <= REPOSITORY_NAME_BYTES_MAX and _PLAIN.match(name) is not None
+    return len(name) <= REPOSITORY_NAME_BYTES_MAX and _is_plain(name)
+
+
+@lru_cache(256)  # a write asks a dozen times
+def _is_plain(name: str) -> bool:
+    return _PLAIN.match(name) is not None
 
 
 def parse_name(text: str) -> str:

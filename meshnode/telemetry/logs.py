@@ -222,6 +222,7 @@ def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = No
     logging.getLogger(ROOT).setLevel(LEVELS[level])
     logging.captureWarnings(capture=True)
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False  # which no line shows
+    logging._srcfile = None  # noqa: SLF001 - nor a file and a line; so says the "Logging HOWTO" under "Optimization"
     return handler
 
 

@@ -5,6 +5,7 @@ Unset means the default the proto names; a number out of range is InvalidRequest
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Final
 
@@ -20,6 +21,7 @@ REQUEST_KEY_BYTES_MAX: Final = 128
 ACTOR_BYTES_MAX: Final = 4 * USER_CHARACTERS_MAX
 """Whoever a token names can be handed on, written into rounds and voted for, whatever script the name is in."""
 
+_CONTROL: Final = re.compile("[\\x00-\\x1f\\x7f\\ud800-\\udfff]")
 _LEVELS: Final = {
     common_pb2.CONSISTENCY_LEVEL_UNSPECIFIED: ConsistencyLevel.VERIFIED,
     common_pb2.CONSISTENCY_LEVEL_VERIFIED: ConsistencyLevel.VERIFIED,
@@ -111,6 +113,6 @@ def page_size_of(number: int, *, default: int, largest: int) -> int:
 def _check_text(text: str, what: str, bytes_max: int) -> str:
     if len(text.encode("utf-8", "surrogatepass")) > bytes_max:
         raise InvalidRequest(f"{what} is too long", bytes_max=bytes_max)
-    if any(letter < " " or letter == "\x7f" or "\ud800" <= letter <= "\udfff" for letter in text):
+    if _CONTROL.search(text):
         raise InvalidRequest(f"{what} holds control characters")
     return text

@@ -52,6 +52,8 @@ class CandidateRouter:
     avoidance: ReadAvoidance = field(init=False)
     _refusals: ReadRefusals = field(init=False)
     _led_ms: LruCache[RepositoryId, int] = field(init=False)
+    _everywhere: tuple[object, bool] = field(default=(None, False), init=False)
+    """Whether this node is in each of some partitions."""
 
     def __post_init__(self) -> None:
         self.avoidance = ReadAvoidance(clock=self.site.clock, settings=self.settings, ordered=self.membership.avoided)
@@ -151,12 +153,18 @@ class CandidateRouter:
             ReadOnly: none is online.
         """
         candidates, record = await self.leaders(name)
-        own = self.site.own
-        if record is None and all(
-            own in one.replicas for one in self.membership.partitions().values() if not one.family
-        ):
-            candidates.sort(key=lambda node: node != own)
+        if record is None and self._is_everywhere():
+            candidates.sort(key=lambda node: node != self.site.own)
         return candidates
+
+    def _is_everywhere(self) -> bool:
+        partitions = self.membership.partitions()
+        if partitions is not self._everywhere[0]:  # they are replaced as a whole; there are hundreds
+            self._everywhere = (
+                partitions,
+                all(self.site.own in one.replicas for one in partitions.values() if not one.family),
+            )
+        return self._everywhere[1]
 
     async def leaders(self, name: RepositoryName) -> tuple[list[NodeId], Record | None]:
         """Nodes that may lead a write, the preferred one first, and the record that says so; None where there is none.

@@ -58,6 +58,7 @@ class InitialPlacements:
     _drawn_of: Mapping[PartitionId, Partition] | None = field(default=None, init=False)
     _lots: Sequence[Partition] = field(default=(), init=False)
     """Those of `_drawn_of` that a place is drawn in."""
+    _lot_nodes: frozenset[NodeId] = field(default=frozenset(), init=False)
 
     def draw(self) -> InitialPlacement:
         """A place in a partition that this node keeps a replica of, so that it can lead the create. Raises ReplicaBehind."""
@@ -65,6 +66,7 @@ class InitialPlacements:
         if partitions is not self._drawn_of:  # they are replaced as a whole; there are hundreds, and they seldom change
             mine = self._mine()
             self._drawn_of, self._lots = partitions, [one for one in mine if one.factor is None] or mine
+            self._lot_nodes = _nodes_of(self._lots)
         found = self._choose(self._lots)
         if found is None:
             raise ReplicaBehind("this node keeps no partition to create a repository in", node=self.site.own)
@@ -117,8 +119,12 @@ class InitialPlacements:
 
     def _missing(self, partitions: Sequence[Partition]) -> set[NodeId]:
         """Other nodes with replicas of these partitions that take no work just now."""
-        others = set().union(*{one.replicas for one in partitions}) - {self.site.own}
-        return {node for node in others if not self.membership.takes_work(node) or self.membership.is_suspect(node)}
+        others = self._lot_nodes if partitions is self._lots else _nodes_of(partitions)
+        return {
+            node
+            for node in others - {self.site.own}
+            if not self.membership.takes_work(node) or self.membership.is_suspect(node)
+        }
 
     async def _reserve(self, factor: int) -> PartitionId:
         """Give an empty partition the factor. Lowest number first, so that two who do this meet at one entry."""
@@ -153,3 +159,7 @@ class InitialPlacements:
         """Whether an active repository lives there, by records that are read now."""
         found = self.records.of({number})
         return number in {record.partition async for record in found if record.state is RepositoryState.ACTIVE}
+
+
+def _nodes_of(partitions: Sequence[Partition]) -> frozenset[NodeId]:
+    return frozenset().union(*{one.replicas for one in partitions})

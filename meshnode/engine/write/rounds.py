@@ -101,6 +101,7 @@ class _Run:
         self._config = Compare(config_key(round_.repository), at.config_revision)
         """Condition that the configuration which the round was checked by still holds, whatever is read later."""
         self._events: asyncio.Queue[rules.Event] = asyncio.Queue()
+        self._timers: list[asyncio.TimerHandle] = []
         self._voting: asyncio.Task[None] | None = None
         self._begun_ms = driver.site.clock.monotonic_ms()
         self._machine = WriteRound(
@@ -116,10 +117,8 @@ class _Run:
         prepare_ms = driver.settings.prepare_ms + self._round.extra_ms
         self._shipment.deliver_votes_to(self._events.put_nowait)
         async with asyncio.TaskGroup() as group:
-            timers = [
-                group.create_task(self._after(prepare_ms, rules.VotingDeadline())),
-                group.create_task(self._after(prepare_ms + driver.settings.publish_ms, rules.TimeUp())),
-            ]
+            self._after(prepare_ms, rules.VotingDeadline())
+            self._after(prepare_ms + driver.settings.publish_ms, rules.TimeUp())
             self._voting = group.create_task(self._vote())
             shipping = group.create_task(self._ship())
             try:
@@ -127,11 +126,13 @@ class _Run:
                     for effect in self._machine.on(await self._events.get()):
                         if isinstance(effect, Finish):
                             return effect
-                        await self._do(effect, group, timers)
+                        await self._do(effect)
             finally:
-                for task in (*timers, shipping):
-                    task.cancel()
-                await asyncio.wait({self._voting})
+                for timer in self._timers:
+                    timer.cancel()
+                shipping.cancel()
+                if not self._voting.done():
+                    await asyncio.wait({self._voting})
 
     async def _ship(self) -> None:
         await self._shipment.finish(self._round)
@@ -148,14 +149,13 @@ class _Run:
         else:
             self._events.put_nowait(rules.VoteMissing(own, vote.reason, vote.generation))
 
-    async def _after(self, duration_ms: int, event: rules.Event) -> None:
-        await self._driver.site.clock.sleep(duration_ms)
-        self._events.put_nowait(event)
+    def _after(self, duration_ms: int, event: rules.Event) -> None:
+        self._timers.append(asyncio.get_running_loop().call_later(duration_ms / 1000, self._events.put_nowait, event))
 
-    async def _do(self, effect: rules.Effect, group: asyncio.TaskGroup, timers: list[asyncio.Task[None]]) -> None:
+    async def _do(self, effect: rules.Effect) -> None:
         match effect:
             case rules.StartGrace():
-                timers.append(group.create_task(self._after(self._grace_ms(), rules.GraceElapsed())))
+                self._after(self._grace_ms(), rules.GraceElapsed())
             case rules.Publish(record):
                 await self._publish(record)
             case rules.ReadRecord():

@@ -10,6 +10,7 @@ import struct
 import zlib
 from collections.abc import Mapping
 from functools import cache
+from itertools import accumulate
 
 from meshnode.base.ids import ObjectId
 from meshnode.ports import PackFix, WholePack
@@ -42,14 +43,10 @@ def _index(places: list[tuple[bytes, int, int]], trailer: bytes, object_format: 
     counts = [0] * 256
     for name, _, _ in places:
         counts[name[0]] += 1
-    total = 0
-    for byte, count in enumerate(counts):
-        total += count
-        counts[byte] = total
     body = b"".join(
         (
             b"\377tOc\0\0\0\2",
-            struct.pack(">256I", *counts),
+            struct.pack(">256I", *accumulate(counts)),
             *(name for name, _, _ in places),
             struct.pack(f">{len(places)}I", *(checksum for _, checksum, _ in places)),
             struct.pack(f">{len(places)}I", *(offset for _, _, offset in places)),
