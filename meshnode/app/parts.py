@@ -25,6 +25,7 @@ from meshnode.build_info import join_version
 from meshnode.catalog.metered import MeteredCatalog
 from meshnode.config.live import LiveSettings
 from meshnode.core.applications import Application
+from meshnode.core.formats import REDO_LOG
 from meshnode.core.nodes import Node
 from meshnode.engine.ground.disk_note import DiskNote
 from meshnode.engine.ground.health import ClusterHealth
@@ -159,6 +160,7 @@ class NodeParts:
             reads=config.reads,
             repositories=config.repositories,
         )
+        self.replicas.redo.is_allowed = lambda: self.engine.membership.settings().allows(REDO_LOG)
         self.read_shares = ReadShares(
             self.clock,
             leader_of=self.engine.router.likely_leader,
@@ -194,6 +196,7 @@ class NodeParts:
     async def close(self) -> None:
         """Let go of everything."""
         await self.engine.close()
+        await self.replicas.checkpoint()
         await self.objects.close()
         await self.diffs.close()
         await self.merges.close()

@@ -5,7 +5,7 @@
     level 3   repositories may have wide names (`base/repository_names.py`), and may follow another server (`core/mirrors.py`)
     level 4   nodes agree on keeping positions of users: one that does not know of it would break what others rely on
     level 5   a round may carry several writes, each with a request key and an actor of its own; deleted repositories are kept for a while
-              (`core/soft_delete.py`)
+              (`core/soft_delete.py`); a node's last writes may be in its redo log alone (`git/disk/redo_log.py`)
 
 Every stored value says in "v" the lowest level that has all it says, so one without anything new stays readable for older
 programs, byte for byte. A program reads every level up to the newest it knows, and refuses what is above.
@@ -32,6 +32,7 @@ MIRRORS: Final = 3
 POSITIONS: Final = 4
 SHARED_ROUNDS: Final = 5
 SOFT_DELETES: Final = 5
+REDO_LOG: Final = 5
 LEVEL_NEWEST: Final = SHARED_ROUNDS
 
 

@@ -117,6 +117,7 @@ class ReplicaStore(Protocol):
 
         Raises:
             Corrupt: its state or journal cannot be read back.
+            Overloaded: no room to write what the replica has promised.
         """
         ...
 

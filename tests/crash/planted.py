@@ -10,7 +10,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from meshnode.core.round import ReplicaKey, Round, decode_round
+from meshnode.git.disk import redo_log
 from meshnode.git.disk.layout import Layout
+from meshnode.git.disk.redo_segments import Segments
 from meshnode.git.replica import round_steps, store
 from meshnode.git.replica.journal import JournalRecord, drop_record, move_pack, pack_id_of, take_pack, write_record
 from meshnode.git.replica.round_steps import RoundSteps
@@ -84,6 +86,26 @@ def record_gone_before_the_history() -> None:
     _put(RoundSteps, record=swapped)
 
 
+def a_log_that_is_not_synced() -> None:
+    """Steps end before their entries are durable."""
+    _put(Segments, sync=lambda *_: None)
+
+
+def a_checkpoint_that_syncs_nothing() -> None:
+    """Entries go while the files that they name are in memory alone."""
+    _put(redo_log, sync_names=lambda *_: None)
+
+
+def entries_that_are_never_void() -> None:
+    """A start puts what the log says in the place of what git has written since."""
+    _put(Segments, void=lambda *_: None)
+
+
+def a_start_that_redoes_nothing() -> None:
+    """The log is emptied unread."""
+    _put(redo_log, redo_files=lambda *_: None)
+
+
 def a_start_that_tidies_nothing() -> None:
     """What the last run left stays."""
 
@@ -110,10 +132,14 @@ PLANTED: Final[dict[str, Callable[[], None]]] = {
         references_before_the_publish,
         history_before_references,
         record_gone_before_the_history,
+        a_log_that_is_not_synced,
+        a_checkpoint_that_syncs_nothing,
+        entries_that_are_never_void,
     )
 }
 PLANTED_IN_START: Final[dict[str, Callable[[], None]]] = {
-    one.__name__.replace("_", "-"): one for one in (a_start_that_tidies_nothing, locks_that_stay)
+    one.__name__.replace("_", "-"): one
+    for one in (a_start_that_tidies_nothing, locks_that_stay, a_start_that_redoes_nothing)
 }
 
 

@@ -5,6 +5,8 @@
     python -m tests.crash.run push --point 17 --mode torn --keep DIR     one death; the directory stays in DIR
     python -m tests.crash.run push --planted locks-that-stay             is a bug caught?
 
+The power is cut in scenarios that go by the redo log: `--mode synced`, `names` or `mixed`.
+
 Everything is imported once; each life is a fork of this process. The directory is made once for a scenario and
 copied for each death. What the dying process tells comes through a pipe, fact by fact.
 """
@@ -32,12 +34,14 @@ from pathlib import Path
 from typing import Any, Final
 
 from meshnode.git.disk import durable
+from meshnode.git.replica.description import describe_disk
 from meshnode.git.replica.stores import Step
 from tests.contract.replica_fixtures import Source, make_source
 from tests.crash.ledger import Fact, Ledger
 from tests.crash.ordering import check_order
 from tests.crash.planted import PLANTED, PLANTED_IN_START, plant
 from tests.crash.points import AFTER, BEFORE, MODES, TORN, Killer, Point
+from tests.crash.power import CUTS, PowerCut
 from tests.crash.scenario import Scenario, name_of
 from tests.crash.scenarios import SCENARIOS
 from tests.crash.site import Site
@@ -72,6 +76,7 @@ class Stage:
         self.data = work / "data"
         self._template = work / "template"
         self._dead = work / "dead"
+        self._left = work / "left"
         self.source: Source = make_source(work / "source.git", scenario.object_format)
         self.ledger = Ledger()
 
@@ -86,7 +91,7 @@ class Stage:
         self._renew()
 
         def site(step: Step) -> Site:
-            return Site(self.data, self.source, self.ledger.copy(), step=step)
+            return Site(self.data, self.source, self.ledger.copy(), step=step, is_logged=self.scenario.is_logged)
 
         def watched(tell: Callable[[Any], None]) -> None:
             plant(self.planted, is_start=False)
@@ -105,15 +110,25 @@ class Stage:
 
         async def doomed(tell: Callable[[Fact], None]) -> None:
             plant(self.planted, is_start=False)
-            durable.observe(Killer(number, mode))
-            await self.scenario.act(Site(self.data, self.source, self.ledger.copy(), tell=tell))
+            power = PowerCut(self.data, self._left, number, mode) if mode in CUTS else None
+            durable.observe(power or Killer(number, mode))
+            await self.scenario.act(
+                Site(self.data, self.source, self.ledger.copy(), tell=tell, is_logged=self.scenario.is_logged)
+            )
+            if power is not None:
+                power.cut()
 
         facts, status = live(lambda tell: asyncio.run(doomed(tell)))
         if status != -signal.SIGKILL:
             return [f"{NOT_DEAD} but ended with {status}: {_last_line(facts)}"]
         for fact in facts:
             ledger.note(fact)
-        problems = look(self.data, ledger)
+        if mode in CUTS:
+            shutil.rmtree(self.data)
+            self._left.rename(self.data)
+            if number % 2:  # whoever rebuilds a catalog comes before the start
+                describe_disk(self.data)
+        problems = [] if mode in CUTS and not number % 2 else look(self.data, ledger)
         worlds = [("", ledger)] + [(" (published later)", ledger.publishing(one)) for one in ledger.undecided()]
         if len(worlds) > 1:
             _copy(self.data, self._dead)
@@ -198,6 +213,13 @@ def plan_deaths(changes: list[Point], *, is_behind_each: bool) -> Iterator[tuple
             yield number, AFTER
 
 
+def plan_cuts(changes: list[Point]) -> Iterator[tuple[int, str]]:
+    """Where to cut the power: before each sync, where most is at stake, in one way elsewhere, and at the end."""
+    for number, point in enumerate(changes, start=1):
+        yield from ((number, mode) for mode in (CUTS if point.kind == "sync" else CUTS[2:]))
+    yield from ((len(changes) + 1, mode) for mode in CUTS)
+
+
 def spread(deaths: list[tuple[int, str]]) -> list[tuple[int, str]]:
     """The same deaths, each eighth of the list from all over the scenario."""
     return [death for first in (0, 4, 2, 6, 1, 5, 3, 7) for death in deaths[first::8]]
@@ -212,8 +234,11 @@ def run_scenario(name: str, work: Path, options: argparse.Namespace) -> Outcome:
     outcome = Outcome(name, points=len(found.changes))
     if not options.planted:
         outcome.problems += [f"{name}: changed without being a point: {path}" for path in found.unseen]
+    if not options.planted and not stage.scenario.is_logged:
         outcome.problems += [f"{name}: {complaint}" for complaint in check_order(found.points)]
     deaths = list(plan_deaths(found.changes, is_behind_each=options.all_modes))
+    if stage.scenario.is_logged:
+        deaths = [*plan_cuts(found.changes)][::-1] + deaths
     if options.point:
         deaths = [(options.point, options.mode)]
     if options.list:
@@ -228,7 +253,7 @@ def run_scenario(name: str, work: Path, options: argparse.Namespace) -> Outcome:
         if is_caught or (is_time_over and outcome.deaths >= floor):
             break
         outcome.deaths += 1
-        point = found.changes[number - 1]
+        point = found.changes[number - 1] if number <= len(found.changes) else "the end"
         outcome.problems += [f"{name} {number} {mode} ({point}): {text}" for text in stage.die_at(number, mode)]
     outcome.seconds = time.monotonic() - began
     return outcome
@@ -241,7 +266,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--list", action="store_true", help="print the points and end")
     parser.add_argument("--survey", action="store_true", help="check completeness and order of syncs, kill nobody")
     parser.add_argument("--point", type=int, default=0, help="die at this change only")
-    parser.add_argument("--mode", choices=MODES, default=BEFORE)
+    parser.add_argument("--mode", choices=[*MODES, *CUTS], default=BEFORE)
     parser.add_argument("--all-modes", action="store_true", help="die behind every change too")
     parser.add_argument(
         "--planted",

@@ -13,6 +13,8 @@ class Scenario:
     object_format = "sha1"
     is_set_aside = False
     """Whether a damaged copy may be left."""
+    is_logged = False
+    """Whether small steps go by the redo log. Then a power cut shows what the order of syncs shows of others."""
 
     async def prepare(self, site: Site) -> None:
         """Make what is on disk before; nothing dies here."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tests.crash.logged import LoggedBesideGit, LoggedCombine, LoggedCreate, LoggedFamily, LoggedPushes, LoggedTurns
 from tests.crash.repairs import (
     Bury,
     BuryAlone,
@@ -67,5 +68,11 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
         SetAside,
         SetAsideParent,
         StartAfterCrash,
+        LoggedCreate,
+        LoggedPushes,
+        LoggedTurns,
+        LoggedBesideGit,
+        LoggedCombine,
+        LoggedFamily,
     )
 }

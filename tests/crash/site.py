@@ -49,6 +49,7 @@ class Site:
         *,
         tell: Callable[[Fact], None] | None = None,
         step: Step = no_step,
+        is_logged: bool = False,
     ) -> None:
         """`ledger` is what was known before; what is told goes to it unless `tell` is given."""
         self.data = data
@@ -56,9 +57,10 @@ class Site:
         self.source = source
         self.tell = tell or ledger.note
         self.commands = GitCommands()
-        self.stores: Stores = open_stores(
+        self.stores = open_stores(
             data, self.commands, None, ReplicationSettings(history_rounds=HISTORY_ROUNDS), step=step
         )
+        self.stores.replicas.redo.is_allowed = lambda: is_logged
 
     @property
     def objects(self) -> Objects:

@@ -58,7 +58,7 @@ async def surveyed(name: str, place: Path, hidden: str = "") -> Survey:
     return await survey(scenario, data, open_site, through=through)
 
 
-@pytest.fixture(scope="module", params=SCENARIOS)
+@pytest.fixture(scope="module", params=[name for name, one in SCENARIOS.items() if not one.is_logged])
 def seen(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> tuple[str, Survey]:
     """Each scenario, come to its end once."""
     return request.param, asyncio.run(surveyed(request.param, tmp_path_factory.mktemp("survey")))

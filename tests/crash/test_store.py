@@ -25,6 +25,10 @@ CAUGHT = {
     "references-before-the-publish": ("push", "which no published generation says"),
     "history-before-references": ("push", "the node takes itself out"),
     "record-gone-before-the-history": ("push", "what it had voted for is lost"),
+    "a-log-that-is-not-synced": ("logged-create", "what it had voted for is lost"),
+    "a-checkpoint-that-syncs-nothing": ("logged-pushes", "what it had voted for is lost"),
+    "entries-that-are-never-void": ("logged-beside-git", "what it had voted for is lost"),
+    "a-start-that-redoes-nothing": ("logged-create", "what it had voted for is lost"),
     "a-start-that-tidies-nothing": ("create-empty", "left over: trash"),
     "locks-that-stay": ("push", "left over: repositories"),
 }

@@ -177,6 +177,12 @@ class Cluster:
         os.kill(pid, signal.SIGKILL)
         wait_until(lambda: not is_running(pid), deadline_s=20, what=f"n{node} dies")
 
+    def kill_at_rest(self, node: int) -> None:
+        """`kill` when the redo log is empty: else the next start would mend what a test does to the replicas meanwhile."""
+        redo = self.node_path(node) / "redo"
+        wait_until(lambda: not any(redo.iterdir()), what=f"the redo log of n{node} is empty")
+        self.kill(node)
+
     def start(self, node: int) -> None:
         """Start a node that is down; returns when it is ready."""
         self.meshnode("start", f"n{node}", timeout_s=2 * READY_S)

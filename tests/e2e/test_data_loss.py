@@ -42,7 +42,7 @@ def test_with_both_newer_disks_lost_the_old_replica_is_chosen_and_everything_goe
     generation = cluster.generation(NAME)
     paths = [cluster.replica_path(node, NAME) for node in (1, 2)]
     for node, path in zip((1, 2), paths, strict=True):
-        cluster.kill(node)
+        cluster.kill_at_rest(node)
         shutil.rmtree(path)
     cluster.up()
     wait_until(lambda: not consistent(cluster), what="nobody is believed in")

@@ -60,7 +60,7 @@ def test_a_lost_catalog_is_rebuilt_from_the_disks_and_everything_heals(cluster: 
     cluster.meshnode("cluster", "settings", "set", "scrub.slots=2")
     wait_until(lambda: settings_version(cluster) == [1, 1, 1], what="every node has heard of it")
 
-    cluster.kill(3)  # n3 misses a push, a rename and a delete
+    cluster.kill_at_rest(3)  # n3 misses a push, a rename and a delete
     tip = commit(work, "without n3")
     git("push", "--quiet", cluster.url(1, "team/one"), "main", cwd=work)
     cluster.meshnode("repo", "rename", "team/old", "team/new")
@@ -119,7 +119,7 @@ def test_a_restored_backup_is_noticed_and_brought_up_to_what_the_disks_have(
     backup = tmp_path / "catalog.bak"
     copy_database(cluster.data / "catalog.db", backup)
     tip = commit(work, "after the backup")
-    cluster.kill(3)  # its replicas are what the backup says
+    cluster.kill_at_rest(3)  # its replicas are what the backup says
     git("push", "--quiet", cluster.url(1, "team/one"), "main", cwd=work)
     git("push", "--quiet", cluster.url(2, "team/new"), "main", cwd=work)
     cluster.meshnode("repo", "rename", "team/old", "team/renamed")
@@ -158,7 +158,7 @@ def test_one_node_with_the_newest_push_outweighs_two_without_it(cluster: Cluster
     git("push", "--quiet", cluster.url(1, "team/one"), "main", cwd=work)
     cluster.wait_consistent("team/one")
     tip = commit(work, "newest")
-    cluster.kill(3)
+    cluster.kill_at_rest(3)
     git("push", "--quiet", cluster.url(1, "team/one"), "main", cwd=work)
     cluster.wait_ready(1)
     old = cluster.replica_path(3, "team/one")

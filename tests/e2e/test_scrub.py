@@ -209,7 +209,7 @@ def test_a_directory_rolled_back_while_its_node_was_down_is_set_aside_before_it_
     tip = push(asked, name, work, "three")
     damaged = asked.node_path(VICTIM) / "damaged"
     before = set(damaged.iterdir())
-    asked.kill(VICTIM)
+    asked.kill_at_rest(VICTIM)
     roll_back(replica, copy)
     asked.start(VICTIM)
     assert list_refs(asked.url(VICTIM, name))["refs/heads/main"] == tip

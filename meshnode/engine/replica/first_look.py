@@ -210,7 +210,11 @@ class FirstLook:
     async def _is_good(self, key: ReplicaKey, record: Record) -> bool:
         if self.site.own in record.inconsistent or self.activity.is_damaged(key) or key in self._unusable:
             return False
-        state = await self.replicas.disk.store.load(key)
+        try:
+            state = await self.replicas.disk.store.load(key)
+        except Overloaded:  # out of the record until there is room for what the redo log has of it
+            self._unusable.add(key)
+            return False
         if state is None:
             return record.state is RepositoryState.DELETED
         if state.generation < record.generation:

@@ -1,6 +1,6 @@
 """Every change that this adapter makes to its data directory: one function for each kind, and no other way.
 
-    create write truncate begin_sync sync rename link unlink make_directory remove_directory remove_tree by_git
+    create write truncate begin_sync sync sync_all rename link unlink make_directory remove_directory remove_tree by_git
 
 The rule: nothing else in `meshnode.git` changes a file or a name (`tests/adapters/git/disk/test_durable.py` reads the code).
 So whoever sees these calls has seen every state that a crash can leave on disk; what lies in a workshop is no state,
@@ -10,7 +10,7 @@ the process there, or checks the order of syncs (`tests/crash`).
 Production cannot be armed: nothing in this package calls `observe`, and no setting, argument or variable of the
 environment leads to it. Without an observer a call costs 0.5 us more than the system call it makes.
 
-Source: fsync(2), sync_file_range(2), rename(2), unlink(2).
+Source: fsync(2), sync_file_range(2), syncfs(2), rename(2), unlink(2).
 """
 
 from __future__ import annotations
@@ -51,6 +51,7 @@ Observer: TypeAlias = Callable[[Change], AbstractContextManager[None]]
 _SYNC_FILE_RANGE_WRITE: Final = 2
 _sync_file_range = ctypes.CDLL(None).sync_file_range
 _sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
+_syncfs = ctypes.CDLL(None, use_errno=True).syncfs
 
 _observer: Observer | None = None
 _UNOBSERVED: Final = nullcontext()
@@ -94,6 +95,13 @@ def sync(descriptor: int, path: Place) -> None:
     """Make a file's bytes, or the names in a directory, durable."""
     with _seen("sync", path, descriptor=descriptor):
         os.fsync(descriptor)
+
+
+def sync_all(descriptor: int, path: Place) -> None:
+    """Make everything durable on the file system that has this file."""
+    with _seen("sync_all", path, descriptor=descriptor):
+        if _syncfs(descriptor):
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), os.fspath(path))
 
 
 def rename(source: Place, target: Place) -> None:

@@ -29,11 +29,11 @@ T = TypeVar("T")
 NO_SPACE: Final = "no space left on device"
 NO_SPACE_IN_GIT: Final = "No space left on device"
 """How git says it, in the C locale."""
+NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 RETRY_FULL_MS: Final = 10_000
 """A full disk needs a person or a repack: retrying sooner only adds load."""
 
 _SHORT_BYTES: Final = 16 << 10
-_FULL: Final = {errno.ENOSPC, errno.EDQUOT}
 
 
 def disk_full() -> Overloaded:
@@ -51,7 +51,7 @@ def disk_errors() -> Iterator[None]:
 
 
 def _translated(error: OSError) -> MeshError:
-    if error.errno in _FULL:
+    if error.errno in NO_ROOM:
         return disk_full()
     kind = Corrupt if error.errno == errno.EIO else MeshError
     return kind("file operation failed", cause=error.strerror, path=str(error.filename or ""))
@@ -76,6 +76,13 @@ def sync_file(path: Place) -> None:
 
 sync_directory = sync_file
 """Make the names in a directory durable."""
+
+
+def add_synced_directory(path: Place) -> None:
+    """Make a directory in one that is there, durably; nothing happens where it is there itself."""
+    if not os.path.exists(path):
+        durable.make_directory(path)
+        sync_directory(os.path.dirname(path))
 
 
 def sync_tree(path: Path) -> None:
@@ -108,9 +115,9 @@ def sync_new(files: Sequence[Place], directories: Sequence[Place]) -> None:
         sync_directory(path)
 
 
-def write_new(path: Place, data: bytes) -> None:
+def write_new(path: Place, data: bytes, mode: int = 0o644) -> None:
     """Put `data` into a file where nobody looks yet; nothing is synced."""
-    descriptor = durable.create(path, os.O_WRONLY | os.O_TRUNC)
+    descriptor = durable.create(path, os.O_WRONLY | os.O_TRUNC, mode)
     try:
         durable.write(descriptor, path, data)
     finally:

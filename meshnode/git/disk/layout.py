@@ -12,6 +12,7 @@
     <data>/incoming/previews.<n>/objects/                what git writes while it previews merges; never read
     <data>/damaged/<partition>-<repository>-<number>/    replicas set aside
     <data>/deleted/<partition>-<repository>.json         tombstones of deleted repositories
+    <data>/redo/<number>-<chance>                        what small steps of the last seconds changed (git/disk/redo_log.py)
     <data>/trash/                                        what is being deleted
     <data>/families.json                                 fork families that have a partition for themselves
     <data>/read-replicas.json                            partitions of which this node's copies never vote
@@ -47,7 +48,8 @@ INSIDE_KEPT: Final = 1_000
 NO_HEAD: Final = "ref: refs/heads/.invalid\n"
 """HEAD of a replica that has none yet or none any more: git wants a file, and no branch can have this name."""
 
-_DIRECTORIES: Final = ("objects/pack", "refs/heads")
+_INNERMOST: Final = ("objects/pack", "refs/heads")
+DIRECTORIES: Final = ("objects", "refs", *_INNERMOST)
 """`objects/info` and `refs/tags` are made by whoever first puts something there, as git does: each costs a block and an inode."""
 _CONFIG: Final = """\
 [core]
@@ -82,6 +84,7 @@ class Layout:
         self.incoming = self.data / "incoming"
         self.damaged = self.data / "damaged"
         self.trash = self.data / "trash"
+        self.redo = self.data / "redo"
         self.touched = self.data / "touched"
         self.node_lock = self.data / "lock"
         self._repository = lru_cache(PATHS_KEPT)(self._make_repository)
@@ -192,15 +195,20 @@ def alternates_of(repository: Path) -> list[Path]:
     return [Path(os.path.normpath(objects / line)) for line in lines if line and not line.startswith("#")]
 
 
+def skeleton_files(object_format: str) -> dict[str, bytes]:
+    """The files of an empty bare repository."""
+    return {"config": _config(object_format), "HEAD": NO_HEAD.encode()}
+
+
 def write_skeleton(path: Place, object_format: str, alternate: str = "") -> list[str]:
     """Make an empty bare repository; nothing is synced yet. Its files.
 
     `alternate` is the content of `objects/info/alternates`, "" for none.
     """
     durable.make_directory(path)
-    for directory in ("objects", "refs", *_DIRECTORIES):
+    for directory in DIRECTORIES:
         durable.add_directory(f"{path}/{directory}")
-    files = {f"{path}/config": _config(object_format), f"{path}/HEAD": NO_HEAD.encode()}
+    files = {f"{path}/{name}": data for name, data in skeleton_files(object_format).items()}
     if alternate:
         durable.add_directory(f"{path}/objects/info")
         files[f"{path}/objects/info/alternates"] = os.fsencode(alternate)
@@ -211,7 +219,7 @@ def write_skeleton(path: Place, object_format: str, alternate: str = "") -> list
 
 def mend_skeleton(path: Path, object_format: str) -> list[str]:
     """Make again what is missing of a replica's directories, and its configuration, durably; the names."""
-    missing = [name for name in (*_DIRECTORIES, "mesh/journal") if not (path / name).is_dir()]
+    missing = [name for name in (*_INNERMOST, "mesh/journal") if not (path / name).is_dir()]
     for name in missing:
         durable.make_directory(path / name)
         sync_directory((path / name).parent)

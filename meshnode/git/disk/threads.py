@@ -11,8 +11,9 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Generator
 from contextlib import suppress
+from functools import partial
 from queue import SimpleQueue
 from typing import Any, Final, TypeVar
 
@@ -20,6 +21,8 @@ T = TypeVar("T")
 
 THREADS_MAX: Final = min(32, (os.cpu_count() or 1) + 4)
 """As many as asyncio takes. They are started when work finds none that waits."""
+BATCH_MAX: Final = 64
+"""Each of a batch may hold a few files open, and the first waits for the last."""
 
 
 class _Begun(asyncio.Future[T]):
@@ -58,21 +61,73 @@ class _Threads:
             self._do(*self._jobs.get())
 
     def _do(self, work: Callable[[], object], result: _Begun[Any]) -> None:
-        end: Callable[..., None]
-        value: Any
-        try:
-            end, value = result.set_result, work()
-        except StopIteration as error:  # which no future takes
-            end, value = result.set_exception, RuntimeError(repr(error))
-        except BaseException as error:  # noqa: BLE001 - goes to whoever waits
-            end, value = result.set_exception, error
+        ending = _ending(work, result)
         with self._lock:
             self._unfinished -= 1
         with suppress(RuntimeError):  # the loop is closed
-            result.get_loop().call_soon_threadsafe(end, value)
+            result.get_loop().call_soon_threadsafe(ending)
+
+
+def _ending(work: Callable[[], object], result: _Begun[Any]) -> Callable[[], None]:
+    """Do `work`; what tells `result` of it."""
+    try:
+        return partial(result.set_result, work())
+    except StopIteration as error:  # which no future takes
+        return partial(result.set_exception, RuntimeError(repr(error)))
+    except BaseException as error:  # noqa: BLE001 - goes to whoever waits
+        return partial(result.set_exception, error)
 
 
 in_thread: Final = _Threads().begin
+
+
+class Batches:
+    """Work in two halves, of one loop: one thread does the first halves of all that waits, then their second ones.
+
+    So all can share a sync between the two, however many they are, and threads do not take the interpreter from each other at each
+    system call.
+    """
+
+    def __init__(self) -> None:
+        self._waiting: list[tuple[Generator[None, None, Any], _Begun[Any]]] = []
+        self._is_running = False
+
+    def begin(self, halves: Generator[None, None, T]) -> asyncio.Future[T]:
+        """As `in_thread`, for a generator that yields once at most."""
+        result: _Begun[T] = _Begun()
+        self._waiting.append((halves, result))
+        if not self._is_running:
+            self._is_running = True
+            asyncio.get_running_loop().call_soon(self._run)  # others may come in this turn
+        return result
+
+    def _run(self) -> None:
+        batch, self._waiting = self._waiting[:BATCH_MAX], self._waiting[BATCH_MAX:]
+        in_thread(partial(_do_halves, batch)).add_done_callback(self._end)
+
+    def _end(self, done: asyncio.Future[list[Callable[[], None]]]) -> None:
+        for ending in done.result():
+            ending()
+        self._is_running = bool(self._waiting)
+        if self._waiting:
+            self._run()
+
+
+def _do_halves(batch: list[tuple[Generator[None, None, Any], _Begun[Any]]]) -> list[Callable[[], None]]:
+    """Work that ends or fails keeps no other from its end."""
+    endings: list[Callable[[], None]] = []
+    while batch:
+        unfinished = []
+        for halves, result in batch:
+            try:
+                next(halves)
+                unfinished.append((halves, result))
+            except StopIteration as end:
+                endings.append(partial(result.set_result, end.value))
+            except BaseException as error:  # noqa: BLE001 - goes to whoever waits
+                endings.append(partial(result.set_exception, error))
+        batch = unfinished
+    return endings
 
 
 async def finish_once_begun(work: Coroutine[Any, Any, T]) -> T:

@@ -14,7 +14,14 @@ from meshnode.base.ids import parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
-from meshnode.git.disk.files import remove_tree, sync_directory, sync_new, write_durable, write_new
+from meshnode.git.disk.files import (
+    add_synced_directory,
+    remove_tree,
+    sync_directory,
+    sync_new,
+    write_durable,
+    write_new,
+)
 from meshnode.git.disk.layout import Layout, write_skeleton
 from meshnode.git.replica.state import encode_state
 from meshnode.ports import ReplicaState
@@ -52,9 +59,7 @@ def create_replica(layout: Layout, state: ReplicaState, fill: Fill) -> None:
 def install(staging: Place, target: Path) -> None:
     """Rename a finished directory into place, durably, making the partition's directory where it is missing."""
     partition = os.path.dirname(target)
-    if not os.path.exists(partition):
-        durable.make_directory(partition)
-        sync_directory(os.path.dirname(partition))
+    add_synced_directory(partition)
     durable.rename(staging, target)
     sync_directory(partition)
 

@@ -1,4 +1,4 @@
-"""Reads what a stopped node's disk says of its replicas. Changes nothing, not even what a start would tidy up.
+"""Reads what a stopped node's disk says of its replicas. Tidies nothing up; after a power cut, it first writes what the redo log says.
 
 For the rebuild of a lost catalog and its exports. A node that runs holds its directory's lock, and is refused.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 import fcntl
 import os
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -22,6 +22,9 @@ from meshnode.core.refs import EMPTY_DIGEST, RefEdit, digest_of, refs_after
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.files import disk_errors, read_file
 from meshnode.git.disk.layout import Layout
+from meshnode.git.disk.redo_entries import fold_entries
+from meshnode.git.disk.redo_files import redo_files
+from meshnode.git.disk.redo_segments import read_entries
 from meshnode.git.replica.history import History
 from meshnode.git.replica.journal import read_journal
 from meshnode.git.replica.refs import read_refs
@@ -50,6 +53,9 @@ def describe_disk(data: Path) -> tuple[list[ReplicaAccount], list[str]]:
     accounts: list[ReplicaAccount] = []
     unreadable: list[str] = []
     with disk_errors(), _standing_still(layout):
+        for key, files in fold_entries(read_entries(layout.redo)).items():
+            with suppress(Corrupt):  # told of as it is
+                redo_files(layout.repository(key), files)
         for key in layout.walk_keys():
             try:
                 accounts.append(describe_replica(layout.repository(key), key))

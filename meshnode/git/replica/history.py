@@ -59,8 +59,16 @@ class History:
             os.close(descriptor)
         if is_new:
             sync_directory(self._path.parent)
-        if round_.generation % _CHECK_EVERY == 0:
+        if self.may_be_rewritten(round_):
             self._compact(round_.generation)
+
+    def may_be_rewritten(self, round_: Round) -> bool:
+        """Whether `append` looks at the file's length after this round."""
+        return round_.generation % _CHECK_EVERY == 0
+
+    def next_line(self, round_: Round, encoded: bytes, *, is_first: bool) -> tuple[bytes, int]:
+        """What `append` would write, and where."""
+        return _format_line(round_, encoded), 0 if is_first else self._read_tail()[0]
 
     def rewrite(self, rounds: Sequence[Round]) -> None:
         """Hold these rounds and no others, durably: what was here before does not lead to what comes next."""
@@ -72,14 +80,7 @@ class History:
 
     def last(self) -> Round | None:
         """The round applied last, None for none kept. Raises Corrupt."""
-        try:
-            descriptor = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
-        except FileNotFoundError:
-            return None
-        try:
-            _, line = _tail(descriptor)
-        finally:
-            os.close(descriptor)
+        _, line = self._read_tail()
         return None if line is None else _parse_line(line, self._path)
 
     def after(self, generation: Generation, limit: int) -> list[Round]:
@@ -112,6 +113,16 @@ class History:
                     if (write.request_key, write.actor) == (request_key, actor) and write.generation > after:
                         return write
         return None
+
+    def _read_tail(self) -> tuple[int, bytes | None]:
+        try:
+            descriptor = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
+        except FileNotFoundError:
+            return 0, None
+        try:
+            return _tail(descriptor)
+        finally:
+            os.close(descriptor)
 
     def _compact(self, newest: Generation) -> None:
         size = self._path.stat().st_size

@@ -41,7 +41,7 @@ def write_record(directory: Path, record: JournalRecord, unsynced: Sequence[str]
     """Keep a record: durable bytes, together with those of its `unsynced` objects; the caller syncs the directory."""
     path = f"{directory}/{record.round.round_id}.json"
     temporary = f"{path}.tmp"
-    write_new(temporary, _format_record(record))
+    write_new(temporary, format_record(record))
     sync_new([*unsynced, temporary], ())
     durable.rename(temporary, path)
 
@@ -49,11 +49,12 @@ def write_record(directory: Path, record: JournalRecord, unsynced: Sequence[str]
 def write_first_record(directory: Place, record: JournalRecord) -> str:
     """Put a record where nobody looks yet; its file, which the caller syncs with all else."""
     path = f"{directory}/{record.round.round_id}.json"
-    write_new(path, _format_record(record))
+    write_new(path, format_record(record))
     return path
 
 
-def _format_record(record: JournalRecord) -> bytes:
+def format_record(record: JournalRecord) -> bytes:
+    """What a record's file holds."""
     body = f"{record.pack_id or NO_PACK} ".encode() + encode_round(record.round)
     return hashlib.sha256(body).hexdigest().encode() + b" " + body + b"\n"
 
@@ -67,8 +68,11 @@ def read_record(directory: Path, round_id: RoundId) -> JournalRecord | None:
 def read_encoded(directory: Path, round_id: RoundId) -> tuple[str, bytes] | None:
     """The same for whoever knows the round: the pack's id, and the round's JSON. Raises Corrupt."""
     data = read_file(f"{directory}/{round_id}.json")
-    if data is None:
-        return None
+    return None if data is None else parse_record(data, round_id)
+
+
+def parse_record(data: bytes, round_id: RoundId) -> tuple[str, bytes]:
+    """`read_encoded` of what a record's file holds."""
     checksum, _, body = data.removesuffix(b"\n").partition(b" ")
     if hashlib.sha256(body).hexdigest().encode() != checksum:
         raise Corrupt("journal record is damaged", round=round_id)

@@ -53,7 +53,9 @@ class LastRunNotes:
         return True
 
     def mark(self, key: ReplicaKey) -> None:
-        """Mark a replica that is about to be changed."""
+        """Mark a replica that is about to be changed, unless it is marked."""
+        if self.is_marked(key):
+            return
         self._notes_since[key] = 0
         with suppress(OSError):  # a full disk must not keep anybody from deleting
             os.close(durable.create(self._place(key), os.O_WRONLY, 0o600))

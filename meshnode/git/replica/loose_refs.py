@@ -16,16 +16,17 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import Corrupt
-from meshnode.base.ids import ObjectId, symbolic_target
+from meshnode.base.ids import HEAD, ObjectId, RefName, symbolic_target
 from meshnode.core.refs import RefEdit
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import read_file
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.packs import open_pack
+from meshnode.git.replica.packs import PackFile, open_pack
 from meshnode.git.replica.ref_lock import RefLock
 
 EDITS_MAX: Final = 20
@@ -46,32 +47,42 @@ def write_loose_refs(git_dir: Path, object_format: str, edits: Sequence[RefEdit]
     """
     if not 1 <= len(edits) <= EDITS_MAX or not are_brought(edits, pack, HASH_BYTES[object_format]):
         return False
-    locks: list[RefLock] = []
-    try:
-        for edit in edits:
-            path = f"{git_dir}/{edit.name}"
-            try:
-                durable.make_directory(os.path.dirname(path))
-                locks.append(RefLock.take(path))
-            except OSError:  # held, a name in the way or too long, no space: git says it, or has another way
-                return False
-        if not _are_at_start(git_dir, edits):
+    with ExitStack() as held:
+        locks = lock_at_start(held, git_dir, edits)
+        if locks is None:
             return False
-        for edit, lock in zip(edits, locks, strict=True):
-            lock.write(f"{edit.new}\n".encode())
-            lock.flush()
-        for lock in locks:
+        for edit in edits:
+            locks[edit.name].write(f"{edit.new}\n".encode())
+            locks[edit.name].flush()
+        for lock in locks.values():
             lock.replace()
-    finally:
-        for lock in locks:
-            lock.release()
     return True
 
 
+def lock_at_start(held: ExitStack, git_dir: Path, edits: Sequence[RefEdit]) -> dict[RefName, RefLock] | None:
+    """Lock references until `held` ends; None unless each could be, and is at its edit's `old`. HEAD may be anywhere."""
+    locks = {}
+    for edit in edits:
+        path = f"{git_dir}/{edit.name}"
+        try:
+            if edit.name != HEAD:
+                durable.make_directory(os.path.dirname(path))
+            locks[edit.name] = RefLock.take(path)
+        except OSError:  # held, a name in the way or too long, no space: git says it, or has another way
+            return None
+        held.callback(locks[edit.name].release)
+    return locks if _are_at_start(git_dir, [edit for edit in edits if edit.name != HEAD]) else None
+
+
 def are_brought(edits: Sequence[RefEdit], path: str, hash_bytes: int) -> bool:
-    """Whether each edit leads to an object of the pack, which may stand there."""
+    """`are_in` of the pack in two files that have this name and a suffix."""
+    return are_in(edits, open_pack(f"{path}.pack", f"{path}.idx", hash_bytes))
+
+
+def are_in(edits: Sequence[RefEdit], opening: AbstractContextManager[PackFile]) -> bool:
+    """Whether each edit leads to an object of a pack, which may stand there."""
     try:
-        with open_pack(f"{path}.pack", f"{path}.idx", hash_bytes) as pack:
+        with opening as pack:
             for edit in edits:
                 if any(value is not None and symbolic_target(value) is not None for value in (edit.old, edit.new)):
                     return False

@@ -229,15 +229,25 @@ def open_pack(pack: Place, index: Place, hash_bytes: int) -> Iterator[PackFile]:
     try:
         for path in (pack, index):
             opened.append(_read_or_map(path))  # noqa: PERF401 - the first one is closed where the second one fails
-        if opened[1][:8] != _MAGIC:
-            raise Corrupt("pack index has an unknown version", path=os.path.basename(index))
-        yield PackFile(opened[0], opened[1], hash_bytes)
-    except (ValueError, IndexError, struct.error) as error:
+        with open_pack_of(opened[0], opened[1], hash_bytes) as found:
+            yield found
+    except ValueError as error:
         raise Corrupt("pack or index is cut short", path=os.path.basename(pack)) from error
     finally:
         for data in opened:
             if isinstance(data, mmap.mmap):
                 data.close()
+
+
+@contextmanager
+def open_pack_of(pack: mmap.mmap | bytes, index: mmap.mmap | bytes, hash_bytes: int) -> Iterator[PackFile]:
+    """`open_pack` of what the two files hold."""
+    if index[:8] != _MAGIC:
+        raise Corrupt("pack index has an unknown version")
+    try:
+        yield PackFile(pack, index, hash_bytes)
+    except (ValueError, IndexError, struct.error) as error:
+        raise Corrupt("pack or index is cut short") from error
 
 
 def _read_or_map(path: Place) -> mmap.mmap | bytes:

@@ -45,6 +45,11 @@ class RefLock:
         durable.rename(self._path, self._locked)
         self._is_held = False
 
+    def put(self, data: bytes) -> None:
+        """`write` and `replace` for what is durable in the redo log."""
+        durable.write(self._descriptor, self._path, data)
+        self.replace()
+
     def release(self) -> None:
         """Leave no lock behind."""
         os.close(self._descriptor)

@@ -72,6 +72,12 @@ def read_refs(git_dir: Path, object_format: str) -> DiskRefs:
     return result
 
 
+def format_value(value: RefValue | None) -> bytes:
+    """What the file of a loose reference holds; None: that of a HEAD that leads nowhere."""
+    target = None if value is None else symbolic_target(value)
+    return (NO_HEAD if value is None else f"{value}\n" if target is None else f"ref: {target}\n").encode()
+
+
 def write_symbolic(git_dir: Path, name: RefName, value: RefValue | None) -> None:
     """Put a symbolic or direct value into HEAD or another loose reference, durably; None removes it.
 
@@ -81,11 +87,9 @@ def write_symbolic(git_dir: Path, name: RefName, value: RefValue | None) -> None
     if value is None and name != HEAD:
         durable.unlink(path, is_missing_fine=True)
         return
-    target = None if value is None else symbolic_target(value)
-    text = NO_HEAD if value is None else f"{value}\n" if target is None else f"ref: {target}\n"
     durable.make_directory(path.parent)
     with _locked(path) as lock:
-        lock.write(text.encode())
+        lock.write(format_value(value))
     sync_directory(path.parent)
 
 

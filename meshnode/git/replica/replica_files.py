@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
+import logging
 import os
 import weakref
-from collections.abc import AsyncIterator, Container
+from collections.abc import AsyncIterator, Callable, Container
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import islice
@@ -28,6 +29,8 @@ from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import disk_errors, on_disk, read_file
 from meshnode.git.disk.layout import Layout
+from meshnode.git.disk.redo_files import STATE
+from meshnode.git.disk.redo_log import RedoLog
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.orphans import end_orphans
 from meshnode.git.replica.history import History
@@ -39,6 +42,10 @@ from meshnode.git.replica.stores import Step
 from meshnode.git.replica.transaction import read_disk
 from meshnode.ports import RefsSnapshot, ReplicaState, WholePack
 
+log = logging.getLogger("meshnode.git")
+
+TURN_S: Final = 1.0
+"""An entry stays in the redo log for one or two of these."""
 RETRY_AFTER_MS: Final = 1_000
 STATES_KEPT: Final = 10_000
 """States in memory, of those used last: a kilobyte each. Others are in two small files."""
@@ -56,6 +63,7 @@ class ReplicaFiles:
     def __init__(self, data: Path, commands: GitCommands, replication: ReplicationSettings, step: Step) -> None:
         self.layout = Layout(data)
         self.last_run = LastRunNotes(self.layout)
+        self.redo = RedoLog(self.layout, self.last_run.mark)
         self.commands = commands
         self.step = step
         self.snapshots = SnapshotCache()
@@ -155,16 +163,33 @@ class ReplicaFiles:
         return History(self.layout.history(key), self._replication.history_rounds)
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:
-        """The replica's state, read under its lock where it is not in memory. Raises Corrupt."""
+        """The replica's state, for a caller that may go on to its objects and references. Raises Corrupt, Overloaded."""
+        if self.redo.is_unwritten(key, STATE):
+            await self.write_out(key)
+        return await self.load_state(key)
+
+    async def load_state(self, key: ReplicaKey) -> ReplicaState | None:
+        """The replica's state alone, read under its lock where it is not in memory. Raises as `load`."""
         state = self._states.get(key)
-        if state is not None or not self.layout.is_replica(key):
+        if state is not None or not self.is_replica(key):
             return state
         async with self.lock(key):
-            return await self.load_locked(key)
+            return await self.load_locked(key, is_step=True)
 
-    async def load_locked(self, key: ReplicaKey) -> ReplicaState | None:
-        """`load` for a caller that holds the lock."""
+    def is_replica(self, key: ReplicaKey) -> bool:
+        """As `Layout.is_replica`, or one is to be made by the redo log."""
+        return self.redo.is_unwritten(key) or self.layout.is_replica(key)
+
+    async def write_out(self, key: ReplicaKey) -> None:
+        """Have the replica's files say what the redo log has promised, for whoever reads them. Raises Overloaded."""
+        if self.redo.is_unwritten(key):
+            await on_disk(self.redo.redo, key)
+
+    async def load_locked(self, key: ReplicaKey, *, is_step: bool = False) -> ReplicaState | None:
+        """`load` for a caller that holds the lock, and may read the files then unless it `is_step`."""
         state = self._states.get(key)
+        if state is None or not is_step:
+            await self.write_out(key)
         if state is None and self.layout.is_replica(key):
             state = await on_disk(self.read_files, key)
             if state is not None:
@@ -181,24 +206,46 @@ class ReplicaFiles:
         self.snapshots.drop(key)
 
     @asynccontextmanager
-    async def changing(self, key: ReplicaKey, *, is_marking: bool = True) -> AsyncIterator[None]:
+    async def changing(self, key: ReplicaKey, *, is_step: bool = False) -> AsyncIterator[None]:
         """Hold the replica's lock; where the change inside fails, forget what memory says of it.
 
-        The next start is told of the change; without `is_marking` by the change itself, which begins with `mark` in its own thread.
+        It begins with `begin_change`; with `is_step` that is left to `RoundSteps`, in its own thread.
         """
         async with self.lock(key):
             try:
-                if is_marking and not self.last_run.is_marked(key):
-                    await on_disk(self.last_run.mark, key)
+                if not is_step and (not self.last_run.is_marked(key) or self.redo.holds(key)):
+                    await on_disk(self.begin_change, key)
                 yield
             except BaseException:
                 self.forget(key)
                 raise
 
-    def mark(self, key: ReplicaKey) -> None:
-        """Tell the next start that the replica is being changed. Waits for the disk."""
-        if not self.last_run.is_marked(key):
-            self.last_run.mark(key)
+    def begin_change(self, key: ReplicaKey) -> None:
+        """Tell the next start that the replica is being changed, and `release` it. Waits for the disk."""
+        self.last_run.mark(key)
+        self.redo.release(key)
+
+    async def release(self, key: ReplicaKey) -> None:
+        """Have a replica's files say all that the redo log does, for a change that does not go by it. The caller holds its lock."""
+        if self.redo.holds(key):
+            await on_disk(self.redo.release, key)
+
+    async def checkpoint(self) -> None:
+        """Empty the redo log. Where that fails, it stays for the next start."""
+        await self._shorten_log(self.redo.checkpoint)
+
+    async def checkpoint_forever(self) -> None:
+        """Keep the redo log short."""
+        while True:
+            await asyncio.sleep(TURN_S)
+            await self._shorten_log(self.redo.turn)
+
+    async def _shorten_log(self, work: Callable[[], None]) -> None:
+        if self.redo.holds():
+            try:
+                await on_disk(work)
+            except MeshError as error:
+                log.warning("checkpoint_failed", extra={"error": str(error)})
 
     async def snapshot(self, key: ReplicaKey) -> RefsSnapshot:
         """The references of the applied generation, from memory where possible.
@@ -247,6 +294,7 @@ class ReplicaFiles:
         Raises:
             Corrupt: state, history or journal cannot be read back.
         """
+        self.redo.redo(key)
         data = read_file(self.layout.mesh(key) / "state.json")
         if data is None:
             return None
@@ -272,8 +320,8 @@ class ReplicaFiles:
         return replace(state, prepared=in_journal_order(rounds))
 
     def open_directories(self) -> None:
-        """Take the data directory for this process and make its folders; old quarantines become trash, and git
-        processes of a node that was killed end.
+        """Take the data directory for this process and make its folders; old quarantines become trash, git
+        processes of a node that was killed end, and what its redo log says is done.
 
         The lock ends with the process, however that ends. Raises MeshError where another process has it.
         """
@@ -293,6 +341,7 @@ class ReplicaFiles:
             if any(layout.incoming.iterdir()):
                 durable.rename(layout.incoming, layout.place_in_trash(layout.incoming))
                 durable.make_directory(layout.incoming)
+            self.redo.recover()
 
 
 def _let_go(commands: GitCommands, lock: int) -> None:

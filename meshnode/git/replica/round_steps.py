@@ -6,8 +6,8 @@
 The history's last line is the replica's position, so its append is what "applied" means. A step that was done
 already is passed over; whatever does not fit is damage and stops the replay.
 
-Cost of a small push, for each replica: four fsyncs to prepare (pack, index, record, directory), four to apply (pack
-directory, reference, its directory, history), and no process.
+Small rounds go by the redo log instead (`small_steps.py`). Here a push costs each replica four fsyncs to prepare (pack, index,
+record, directory), four to apply (pack directory, reference, its directory, history), and no process.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class RoundSteps:
 
     def journal(self, round_: Round, directory: Path) -> None:
         """Keep a round and its objects in a replica's journal."""
-        self._replicas.mark(round_.key)
+        self._replicas.begin_change(round_.key)
         try:
             self._keep_round(round_, directory)
             sync_directory(directory)
@@ -93,7 +93,7 @@ class RoundSteps:
 
     def create(self, round_: Round) -> None:
         """Make a replica with its first round in the journal."""
-        self._replicas.mark(round_.key)
+        self._replicas.begin_change(round_.key)
         create_replica(self._layout, state_at_creation(round_), partial(self._begin_journal, round_))
         self._empty_quarantine(round_)
         self._step(PREPARE_JOURNAL)
@@ -108,6 +108,7 @@ class RoundSteps:
     def publish(self, round_: Round) -> bool:
         """Let git see the round's objects; where references can be moved without a process, do all that is left, and say so."""
         key = round_.key
+        self._replicas.begin_change(key)
         pack_id, encoded = self._publish_objects(key, round_.round_id)
         edits = [edit for edit in round_.edits if edit.name != HEAD]
         left: Sequence[RefEdit] | None = None if edits else ()

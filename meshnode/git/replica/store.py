@@ -1,6 +1,6 @@
 """Replicas on this node's disk: every change of one under its lock, brought to its end, and kept in step with memory.
 
-What a round does to the files is in `round_steps.py`, what a sync does in `filling.py`.
+What a round does to the files is in `round_steps.py` and `small_steps.py`, what a sync does in `filling.py`.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ from meshnode.git.replica.removal import remove_deleted, remove_replica, sweep, 
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.replica_reads import GitReplicaReader
 from meshnode.git.replica.round_steps import RoundSteps
+from meshnode.git.replica.small_steps import SmallSteps
 from meshnode.git.replica.snapshot import snapshot_after
 from meshnode.git.replica.state import (
     check_applicable,
@@ -117,6 +118,7 @@ class GitReplicaStore:
         self._layout = replicas.layout
         self._step = replicas.step
         self._steps = RoundSteps(replicas)
+        self._small = SmallSteps(replicas)
         self._tidied: set[ReplicaKey] = set()
 
     async def last_run(self) -> LastRun:
@@ -141,8 +143,8 @@ class GitReplicaStore:
         return await self._replicas.list_keys(homes, is_exact=is_exact)
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:
-        """The replica's state, from memory where possible. Raises Corrupt."""
-        return await self._replicas.load(key)
+        """The replica's state, from memory where possible. Raises Corrupt, Overloaded."""
+        return await self._replicas.load_state(key)
 
     async def prepare(self, round_: Round) -> None:
         """Make objects and journal record durable. Raises Corrupt, Overloaded, ReplicaBehind."""
@@ -219,8 +221,8 @@ class GitReplicaStore:
 
     async def _prepare(self, round_: Round) -> None:
         async with AsyncExitStack() as held:
-            await held.enter_async_context(self._replicas.changing(round_.key, is_marking=False))
-            state = await self._replicas.load_locked(round_.key)
+            await held.enter_async_context(self._replicas.changing(round_.key, is_step=True))
+            state = await self._replicas.load_locked(round_.key, is_step=True)
             if state is not None and (find_prepared(state, round_) or state.round_id == round_.round_id):
                 await drop_quarantine(self._replicas, round_.key, round_.round_id)
                 return
@@ -233,10 +235,7 @@ class GitReplicaStore:
                     parent = None
             check_preparable(state, parent, round_)
             try:
-                if state is None:
-                    await on_disk(self._steps.create, round_)
-                else:
-                    await on_disk(self._steps.journal, round_, self._layout.journal(round_.key))
+                await self._keep(round_, is_first=state is None)
             except MeshError:
                 await drop_quarantine(self._replicas, round_.key, round_.round_id)
                 raise
@@ -244,22 +243,31 @@ class GitReplicaStore:
             before = state or state_at_creation(round_)
             self._replicas.remember(replace(before, prepared=in_journal_order((*before.prepared, round_))))
 
+    async def _keep(self, round_: Round, *, is_first: bool) -> None:
+        if await self._small.prepare(round_, is_first=is_first):
+            return
+        if is_first:
+            await on_disk(self._steps.create, round_)
+        else:
+            await on_disk(self._steps.journal, round_, self._layout.journal(round_.key))
+
     async def _apply(self, round_: Round, *, is_published: bool) -> ReplicaState:
         key = round_.key
-        async with self._replicas.changing(key):
-            state = await self._replicas.load_locked(key)
+        async with self._replicas.changing(key, is_step=round_.kind is not WriteKind.DELETE):
+            state = await self._replicas.load_locked(key, is_step=True)
             if state is None:
                 if round_.kind is WriteKind.DELETE and is_published:
                     return state_of_deleted(round_)
                 raise Corrupt("round is not in the journal", round=round_.round_id, repository=round_.repository)
             if is_past(state, round_):
+                await self._replicas.release(key)
                 return await self._forget_round(state, round_.round_id)
             await in_background(len(round_.edits), check_applicable, state, round_, is_published=is_published)
             if round_.kind is WriteKind.DELETE:
                 return await self._delete(state, round_)
             git_dir = self._layout.repository(key)
             journalled = next(one for one in state.prepared if one.round_id == round_.round_id)
-            is_settled = await on_disk(self._steps.publish, journalled)
+            is_settled = await self._small.publish(journalled) or await on_disk(self._steps.publish, journalled)
             if not is_settled:
                 edits = await write_edits(self._replicas.commands, git_dir, round_.object_format, round_.edits)
                 self._step(APPLY_REFS)
@@ -306,7 +314,7 @@ class GitReplicaStore:
 
     async def _discard(self, key: ReplicaKey, round_id: RoundId) -> None:
         await drop_quarantine(self._replicas, key, round_id)
-        if not self._layout.is_replica(key):
+        if not self._replicas.is_replica(key):
             return
         async with self._replicas.changing(key):
             state = await self._replicas.load_locked(key)
@@ -337,6 +345,7 @@ class GitReplicaStore:
 
     async def _set_aside(self, key: ReplicaKey, reason: str) -> str:
         async with self._replicas.lock(key), self._replicas.lock(key.home):
+            await self._replicas.release(key)
             self._replicas.forget(key)
             return str(await on_disk(move_aside, self._layout, key, reason))
 
@@ -364,6 +373,7 @@ class GitReplicaStore:
 
     async def _purge(self, key: ReplicaKey) -> None:
         async with self._replicas.lock(key):
+            await self._replicas.write_out(key)
             is_first = key not in self._tidied
             if is_first:
                 await on_disk(tidy_after_crash, self._layout, key)

@@ -110,6 +110,9 @@ class GitUpkeep:
             promised = {f"pack-{record.pack_id}" for record in journal}
             old = [name for name in old if name not in promised]
             await on_disk(exchange, place, made, old)
+            await self._replicas.release(
+                key
+            )  # or a start would bring the old ones back; before, they would be synced first
         return old
 
     async def write_commit_graph(self, key: ReplicaKey) -> None:

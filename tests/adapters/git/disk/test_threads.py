@@ -11,7 +11,7 @@ import pytest
 
 from meshnode.base.errors import Overloaded
 from meshnode.git.disk.files import on_disk
-from meshnode.git.disk.threads import THREADS_MAX, finish_once_begun
+from meshnode.git.disk.threads import BATCH_MAX, THREADS_MAX, Batches, finish_once_begun
 
 WAIT_S = 30
 
@@ -78,3 +78,24 @@ async def test_as_many_wait_for_the_disk_at_once_as_there_may_be_threads_and_no_
         return threading.get_ident()
 
     assert len(set(await asyncio.gather(*(on_disk(meet) for _ in range(3 * THREADS_MAX))))) == THREADS_MAX
+
+
+async def test_all_first_halves_of_a_batch_come_before_the_second_ones_and_each_ends_by_itself() -> None:
+    batches, steps = Batches(), []
+
+    def halves(name: str):
+        steps.append(f"{name} 1")
+        if name == "early":
+            return name
+        yield
+        if name == "failing":
+            raise OSError(errno.EIO, name)
+        steps.append(f"{name} 2")
+        return name
+
+    results = [batches.begin(halves(name)) for name in ("one", "failing", "early", "other")]
+    one, failing, early, other = await asyncio.gather(*results, return_exceptions=True)
+    assert (one, type(failing), early, other) == ("one", OSError, "early", "other")
+    assert steps == ["one 1", "failing 1", "early 1", "other 1", "one 2", "other 2"]
+    many = [batches.begin(halves(str(number))) for number in range(2 * BATCH_MAX + 1)]
+    assert await asyncio.gather(*many) == [str(number) for number in range(len(many))]

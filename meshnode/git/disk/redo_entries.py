@@ -1,0 +1,98 @@
+"""What the redo log says of a replica's files, and how that lies in a file of the log.
+
+    entry = <length of the rest, CRC-32 of the file's name and the rest: 4 bytes each, big-endian> <JSON> LF <bytes of each file>
+    JSON  = {"v", "partition", "repository", "files": [[name, offset, length or null], ...]}
+
+An entry without files voids those of its replica before it. The file's name is in the checksum because a file system may show, after
+a power cut, what blocks held before: entries of a file that is gone. The log ends at the first entry that does not hold.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+from zlib import crc32
+
+from meshnode.base.ids import parse_partition_id, parse_repository_id
+from meshnode.core.decoding import Fields, decode
+from meshnode.core.formats import REDO_LOG
+from meshnode.core.keys import encode_json
+from meshnode.core.round import ReplicaKey
+
+_HEADER: Final = struct.Struct(">II")
+
+
+class FileState(NamedTuple):
+    """What one file of a replica is to be."""
+
+    name: str
+    """Relative to the replica's directory; that of a directory ends with a slash."""
+    data: bytes | None
+    """All that the file holds from `offset` on; None: there is no such file."""
+    offset: int = 0
+
+
+Entry = tuple[ReplicaKey, Sequence[FileState]]
+Files = dict[str, FileState]
+"""By name, in the order in which they are to be written."""
+
+
+def format_entry(key: ReplicaKey, files: Sequence[FileState], log_name: str) -> bytes:
+    """An entry for the file of the log that has this name."""
+    listed = [[one.name, one.offset, None if one.data is None else len(one.data)] for one in files]
+    told = encode_json({"v": REDO_LOG, "partition": key.home, "repository": key.repository, "files": listed})
+    body = b"".join([told, b"\n", *[one.data for one in files if one.data]])
+    return _HEADER.pack(len(body), crc32(body, crc32(log_name.encode()))) + body
+
+
+def parse_entries(data: bytes, log_name: str) -> Iterator[Entry]:
+    """The whole entries that a file of the log begins with. Raises Corrupt: one holds, and was not written by this program."""
+    at = 0
+    while at + _HEADER.size <= len(data):
+        length, checksum = _HEADER.unpack_from(data, at)
+        body = data[at + _HEADER.size : at + _HEADER.size + length]
+        if not length or len(body) != length or crc32(body, crc32(log_name.encode())) != checksum:
+            return
+        told, _, contents = body.partition(b"\n")
+        yield decode(told, "entry of the redo log", lambda fields, contents=contents: _entry(fields, contents))  # type: ignore[misc]
+        at += _HEADER.size + length
+
+
+def fold_entries(entries: Iterable[Entry]) -> dict[ReplicaKey, Files]:
+    """What the files of each replica are to be after all entries."""
+    folded: dict[ReplicaKey, Files] = {}
+    for key, files in entries:
+        if files:
+            fold_files(folded.setdefault(key, {}), files)
+        else:
+            folded.pop(key, None)
+    return folded
+
+
+def fold_files(known: Files, later: Iterable[FileState]) -> None:
+    """Make `known` say what files are to be after a later step. Directories stay before what is in them."""
+    for one in later:
+        before = known.get(one.name) if one.name.endswith("/") else known.pop(one.name, None)
+        known[one.name] = _after(before, one)
+
+
+def _after(before: FileState | None, later: FileState) -> FileState:
+    if before is None or before.data is None or later.data is None or later.offset <= before.offset:
+        return later
+    return before._replace(data=before.data[: later.offset - before.offset] + later.data)
+
+
+def _entry(fields: Fields, contents: bytes) -> Entry:
+    files, at = [], 0
+    for name, offset, length in fields.items("files"):
+        one = Fields({"name": name, "offset": offset, "length": length})
+        if {"", ".", ".."} & set(one.text("name").removesuffix("/").split("/")) or "\0" in name:
+            raise ValueError("a name leads out of its replica")
+        data = None if one.optional_number("length") is None else contents[at : at + length]
+        files.append(FileState(name, data, one.number("offset")))
+        at += length or 0
+    if at != len(contents):
+        raise ValueError("lengths do not add up")
+    key = ReplicaKey(parse_partition_id(fields.number("partition")), fields.parsed("repository", parse_repository_id))
+    return key, files

@@ -1,0 +1,133 @@
+"""Makes a replica's files what the redo log says, and makes many files durable at once.
+
+Source: syncfs(2), posix_fadvise(2), proc_pid_mountinfo(5).
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from meshnode.base.errors import Corrupt
+from meshnode.git.disk import durable
+from meshnode.git.disk.files import add_synced_directory, read_file, sync_file, write_new
+from meshnode.git.disk.redo_entries import Files, FileState
+
+STATE: Final = "mesh/state.json"
+"""Entries that have this file make their replica."""
+_TEMPORARY: Final = "mesh/redo.tmp"
+_SYNCED_AS_A_WHOLE: Final = frozenset({"ext4", "xfs", "tmpfs"})
+"""File systems whose syncfs is known to wait for the device; that of FUSE does nothing."""
+_KERNEL_MIN: Final = (5, 8)
+"""From here on syncfs tells of what could not be written."""
+
+Put = Callable[[bytes], None]
+
+
+def write_files(top: Path, files: Files, locks: Mapping[str, Put]) -> None:
+    """Make files as they are to be, one after the other and each as a whole; nothing is synced.
+
+    `locks` has what puts those in place whose lock the caller holds. Raises OSError: some may have been written.
+    """
+    for one in files.values():
+        path = f"{top}/{one.name}"
+        if one.data is None:
+            durable.unlink(path, is_missing_fine=True)
+        elif one.name.endswith("/"):
+            durable.make_directory(path[:-1])
+        elif one.offset:
+            _write_end(path, one.data, one.offset)
+        elif one.name in locks:
+            locks[one.name](one.data)
+        else:
+            _replace(top, path, one.data)
+
+
+def write_replica(top: Path, files: Files) -> None:
+    """`write_files` where there is no directory yet. It is no replica until its last file is there."""
+    add_synced_directory(os.path.dirname(top))  # other replicas will lean on it, which the log may know nothing of
+    durable.add_directory(top)
+    for name, data, _ in files.values():
+        if name.endswith("/"):
+            durable.add_directory(f"{top}/{name[:-1]}")
+        elif data is not None and name != STATE:
+            write_new(f"{top}/{name}", data, _mode_of(name))
+    _replace(top, f"{top}/{STATE}", files[STATE].data or b"")
+
+
+def redo_files(top: Path, files: Files) -> None:
+    """`write_files` where anything may have become of them: write those that are not as they are to be.
+
+    Raises:
+        Corrupt: it is not the replica that they were said of; nothing was changed.
+        OSError: some may have been written.
+    """
+    if STATE in files:
+        add_synced_directory(top.parent)
+    elif not top.is_dir():
+        raise Corrupt("the replica's directory is gone")
+    for one in files.values():
+        if one.offset and (not (top / one.name).exists() or (top / one.name).stat().st_size < one.offset):
+            raise Corrupt("the replica is older than what the log goes on from")
+    wrong = [one for one in files.values() if not _is_so(top / one.name, one)]
+    for one in sorted(wrong, key=lambda one: one.name == STATE):
+        if one.data is not None:
+            durable.make_directory(top / "mesh")
+            durable.make_directory((top / one.name).parent)
+            durable.unlink(top / _TEMPORARY, is_missing_fine=True)  # that of a pack cannot be written to
+        for folder, _, _ in () if one.name.endswith("/") else os.walk(top / one.name, topdown=False):
+            durable.remove_directory(Path(folder))  # left empty by references that were deleted
+        write_files(top, {one.name: one}, {})
+
+
+def _is_so(path: Path, wanted: FileState) -> bool:
+    if wanted.name.endswith("/"):
+        return path.is_dir()
+    if wanted.data is None or not path.is_file():
+        return wanted.data is None and not path.exists()
+    with path.open("rb") as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # memory keeps what the disk has failed to take
+        file.seek(wanted.offset)
+        return file.read(len(wanted.data) + 1) == wanted.data
+
+
+def _replace(top: Path, path: str, data: bytes) -> None:
+    temporary = f"{top}/{_TEMPORARY}"
+    write_new(temporary, data, _mode_of(path))
+    durable.rename(temporary, path)
+
+
+def _write_end(path: str, data: bytes, offset: int) -> None:
+    descriptor = durable.create(path, os.O_WRONLY)
+    try:
+        if os.fstat(descriptor).st_size != offset:
+            durable.truncate(descriptor, path, offset)
+        durable.write(descriptor, path, data, offset)
+    finally:
+        os.close(descriptor)
+
+
+def _mode_of(name: str) -> int:
+    return 0o444 if name.endswith((".pack", ".idx")) else 0o644
+
+
+def sync_names(top: Path, names: Iterable[str]) -> None:
+    """Make files of a replica durable as they are now, there or not: their bytes, then the directories that name them."""
+    paths = {top / name for name in names}
+    directories = {path.parent for path in paths} | ({top.parent} if top / STATE in paths else set())
+    for path in (*sorted(paths - directories), *sorted(directories, reverse=True)):
+        with suppress(FileNotFoundError, NotADirectoryError):
+            sync_file(path)
+
+
+def can_sync_all(place: Path) -> bool:
+    """Whether `durable.sync_all` of the file system that has `place` promises what a sync of each file does."""
+    kernel = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
+    device = place.stat().st_dev
+    line = rf"(?m)^\d+ \d+ {os.major(device)}:{os.minor(device)} .* - (\S+) "
+    found = re.search(line, os.fsdecode(read_file("/proc/self/mountinfo") or b""))
+    return kernel >= _KERNEL_MIN and found is not None and found[1] in _SYNCED_AS_A_WHOLE

@@ -1,0 +1,228 @@
+"""One log for all replicas of a node, so that a small step waits for one sync, which steps at the same time share.
+
+    promise     what files are to be --> the log, synced; they are written when somebody wants them, which seldom happens
+    write       what files are to be --> the log, synced --> the files, with what was promised before; nothing else is synced
+    checkpoint  later entries go to a new file --> all that the others name is written and synced --> they go
+    start       what the log says and the files do not is written --> checkpoint
+
+Rule: before a replica is changed in any other way, it is *released*: what the log names of it is written and synced, and an entry
+voids those before. So a start never puts anything older in the place of something newer. Who promises, writes or releases holds the
+replica's lock. Source: docs/adr/0030-small-steps-share-a-log.md.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import threading
+import weakref
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from meshnode.base.errors import Corrupt
+from meshnode.core.round import ReplicaKey
+from meshnode.git.disk import durable
+from meshnode.git.disk.files import NO_ROOM, add_synced_directory, read_file
+from meshnode.git.disk.layout import Layout
+from meshnode.git.disk.redo_entries import Files, FileState, fold_entries, fold_files
+from meshnode.git.disk.redo_files import STATE, Put, can_sync_all, redo_files, sync_names, write_files, write_replica
+from meshnode.git.disk.redo_segments import Segment, Segments, read_entries
+
+log = logging.getLogger("meshnode.git")
+
+BYTES_MAX: Final = 64 << 20
+"""Where checkpoints fall so far behind, steps sync their own files. It bounds what is unwritten in memory, and what a start reads."""
+_LOCKS: Final = 64
+
+Halves = Generator[None, None, None]
+"""A step for `threads.Batches`: its entry is appended; then that is synced, and the rest done."""
+
+
+class RedoLog:
+    """The log of a data directory that this process has to itself. All but the questions wait for the disk, and raise OSError."""
+
+    def __init__(self, layout: Layout, on_redo: Callable[[ReplicaKey], None]) -> None:
+        """`on_redo` is told of each replica that `redo` comes to: a round of it may be open."""
+        self._layout = layout
+        self._on_redo = on_redo
+        self.is_allowed: Callable[[], bool] = lambda: False
+        """Whether no older program, which would not read the log, may come to the directory."""
+        self.one_by_one_max = 64
+        """For more names than these a checkpoint syncs the whole file system, and with it what others have written there."""
+        self._segments = Segments(layout.redo)
+        self._unwritten: dict[ReplicaKey, Files] = {}
+        self._since: dict[ReplicaKey, Segment] = {}
+        """Where the first entry of what is unwritten lies, if it is of this run."""
+        self._begun: set[ReplicaKey] = set()
+        """Those of `_unwritten` of which some may have been written, in whole or in part."""
+        self._writing = [threading.Lock() for _ in range(_LOCKS)]
+        """For what is unwritten of a replica: readers and checkpoints come to that without its own lock."""
+        self._checkpointing = threading.Lock()
+        self._file_system = -1
+        """Open since the start: syncfs tells of what has failed since then. -1: it is not used."""
+        self._failure: OSError | None = None
+        """Why files could not be synced. The log stays for the next start then, and takes no more steps."""
+
+    # ------------------------------------------------------------ questions
+
+    def is_open(self) -> bool:
+        """Whether a step may go by the log now."""
+        return self._failure is None and self._segments.size_bytes() < BYTES_MAX and self.is_allowed()
+
+    def holds(self, key: ReplicaKey | None = None) -> bool:
+        """Whether the log has something of a replica; of None: anything at all."""
+        return self._segments.holds(key)
+
+    def is_unwritten(self, key: ReplicaKey, name: str = "") -> bool:
+        """Whether a file of the replica, or with no name any, must not be read before `redo`."""
+        files = self._unwritten.get(key, {})
+        return name in files if name else bool(files)
+
+    # ------------------------------------------------------------ steps
+
+    def read(self, key: ReplicaKey, name: str) -> bytes | None:
+        """A file that is written as a whole, as it is to be; None where there is none."""
+        known = self._unwritten.get(key, {}).get(name)
+        return read_file(f"{self._layout.repository(key)}/{name}") if known is None else known.data
+
+    def promise(self, key: ReplicaKey, files: Sequence[FileState]) -> Halves:
+        """Make durable that a replica has new files; `STATE` among them: that there is such a replica, where there was none."""
+        with self._segments.entered(key, files) as (segment, end):
+            yield
+            self._segments.sync(segment, end)
+            with self._lock_of(key):
+                self._add(key, files, segment)
+
+    def write(self, key: ReplicaKey, files: Sequence[FileState], locks: Mapping[str, Put]) -> Halves:
+        """Change files, durably; `locks` as of `write_files`. After an error nothing is changed, or `redo` ends it."""
+        with self._segments.entered(key, files) as (segment, end):
+            yield
+            self._segments.sync(segment, end)
+            with self._lock_of(key):
+                self._write(key, self._add(key, files, segment), locks)
+
+    def redo(self, key: ReplicaKey) -> None:
+        """Write what is unwritten of a replica. Raises OSError only for want of room."""
+        if key in self._unwritten:
+            with self._lock_of(key):
+                if key in self._unwritten:
+                    self._redo(key)
+
+    def release(self, key: ReplicaKey) -> None:
+        """Have a replica stand on its own files again."""
+        if not self.holds(key):
+            return
+        self.redo(key)
+        with self._noting_failure():
+            sync_names(self._layout.repository(key), self._segments.names_of(key))
+        try:
+            self._segments.void(key)
+        except OSError:
+            self.checkpoint()  # which needs no room for the log: a full disk must not keep anybody from deleting
+
+    # ------------------------------------------------------------ the log as a whole
+
+    def recover(self) -> None:
+        """Bring what the last run logged into the files, before anything else looks at them. Raises Corrupt."""
+        add_synced_directory(self._layout.redo)
+        if can_sync_all(self._layout.redo):
+            self._file_system = os.open(self._layout.redo, os.O_RDONLY | os.O_CLOEXEC)
+            weakref.finalize(self, os.close, self._file_system)
+        self._unwritten = fold_entries(read_entries(self._layout.redo))
+        self._begun = set(self._unwritten)
+        self._segments.adopt({key: set(files) for key, files in self._unwritten.items()})
+        with suppress(OSError):  # told by the next checkpoint, and to whoever wants a replica that is unwritten
+            self.checkpoint()
+
+    def checkpoint(self) -> None:
+        """Make all that was logged before durable in the files, and remove its entries; after an error they stay."""
+        self._segments.close()
+        self._remove_closed()
+
+    def turn(self) -> None:
+        """A checkpoint of what was logged before the last turn: most that was promised then has been applied since."""
+        try:
+            self._remove_closed()
+        finally:
+            self._segments.close()
+
+    def _remove_closed(self) -> None:
+        with self._checkpointing:
+            closed, named = self._segments.closed()
+            no_room = None
+            for key, _ in named:
+                try:
+                    if self._since.get(key) in (None, *closed):
+                        self.redo(key)
+                except OSError as error:  # the others may need none
+                    no_room = error
+            if no_room is not None:
+                raise no_room
+            with self._noting_failure():
+                if self._file_system >= 0 and sum(len(names) for _, names in named) > self.one_by_one_max:
+                    durable.sync_all(self._file_system, self._layout.redo)
+                else:
+                    for key, names in named:
+                        sync_names(self._layout.repository(key), names)
+            self._segments.remove(closed)
+
+    # ------------------------------------------------------------ inside
+
+    def _lock_of(self, key: ReplicaKey) -> threading.Lock:
+        return self._writing[hash(key) % _LOCKS]
+
+    def _add(self, key: ReplicaKey, files: Sequence[FileState], segment: Segment) -> Files:
+        """Note what is unwritten, in a new dictionary: the one before may be being read. What goes before it came is left out."""
+        before = self._unwritten.get(key, {})
+        if not before:
+            self._since[key] = segment
+        after = dict(before)
+        fold_files(after, files)
+        if key not in self._begun:
+            after = {name: one for name, one in after.items() if one.data is not None or name not in before}
+        self._unwritten[key] = after
+        return after
+
+    def _write(self, key: ReplicaKey, unwritten: Files, locks: Mapping[str, Put]) -> None:
+        if key in self._begun:
+            self._redo(key)
+            return
+        self._begun.add(key)
+        if STATE in unwritten:
+            write_replica(self._layout.repository(key), unwritten)
+        else:
+            write_files(self._layout.repository(key), unwritten, locks)
+        self._end(key)
+
+    def _redo(self, key: ReplicaKey) -> None:
+        self._begun.add(key)
+        self._on_redo(key)
+        try:
+            redo_files(self._layout.repository(key), self._unwritten[key])
+        except (OSError, Corrupt) as error:
+            if isinstance(error, OSError) and error.errno in NO_ROOM:
+                raise
+            # What that means is found as other damage is.
+            log.warning("replica_not_redone", extra={"repository": key.repository, "error": str(error)})
+        self._end(key)
+
+    def _end(self, key: ReplicaKey) -> None:
+        del self._unwritten[key]
+        self._since.pop(key, None)
+        self._begun.remove(key)
+
+    @contextmanager
+    def _noting_failure(self) -> Iterator[None]:
+        """Sync inside. The system tells only once of bytes that a disk did not take, so no later sync is believed."""
+        if self._failure is not None:
+            raise OSError(
+                errno.EAGAIN, f"files could not be synced ({self._failure}); check the disk, and restart this node"
+            )
+        try:
+            yield
+        except OSError as error:
+            if error.errno == errno.EIO:
+                self._failure = error
+            raise

@@ -1,0 +1,161 @@
+"""The files of the redo log: entries are appended to the newest, and those that come together share a sync.
+
+Source: fsync(2), which tells only once of bytes that a disk did not take.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import secrets
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final
+
+from meshnode.core.round import ReplicaKey
+from meshnode.git.disk import durable
+from meshnode.git.disk.files import sync_directory
+from meshnode.git.disk.redo_entries import Entry, FileState, format_entry, parse_entries
+
+_NAME: Final = re.compile(r"\d{12}-[0-9a-f]{32}")
+
+
+@dataclass(eq=False)
+class Segment:
+    """One file of the log."""
+
+    path: Path
+    descriptor: int = -1
+    """-1: it is of the run before."""
+    end: int = 0
+    synced: int = 0
+    has_failed: bool = False
+    """A sync has: a later one may succeed without having written what that one was to."""
+    steps: int = 0
+    """How many that it has entries of are not at their end."""
+    names: dict[ReplicaKey, set[str]] = field(default_factory=dict)
+    """The files that its entries name, unless those are void."""
+    syncing: threading.Lock = field(default_factory=threading.Lock)
+
+
+class Segments:
+    """The files in one directory, for several threads."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._all: tuple[Segment, ...] = ()
+        self._current: Segment | None = None
+        self._lock = threading.Lock()
+        self._step_ended = threading.Condition(self._lock)
+
+    def adopt(self, names: dict[ReplicaKey, set[str]]) -> None:
+        """Take over the files of the run before, whose entries name these."""
+        self._all = tuple(Segment(path, names=dict(names)) for path in _files_in(self._directory))
+
+    def size_bytes(self) -> int:
+        """What this run has appended and not removed."""
+        return sum([segment.end for segment in self._all])
+
+    def holds(self, key: ReplicaKey | None) -> bool:
+        """Whether there are entries of a replica that are not void; of None: any file at all."""
+        return any(key is None or key in segment.names for segment in self._all)
+
+    def names_of(self, key: ReplicaKey) -> set[str]:
+        """The files that those entries name."""
+        with self._lock:
+            return {name for segment in self._all for name in segment.names.get(key, ())}
+
+    @contextmanager
+    def entered(self, key: ReplicaKey, files: Sequence[FileState]) -> Iterator[tuple[Segment, int]]:
+        """Have an entry inside, in a file that `closed` waits with; where it ends, for `sync`."""
+        with self._lock:
+            segment = self._current = self._current or self._begin()
+            entry = format_entry(key, files, segment.path.name)
+            try:
+                durable.write(segment.descriptor, segment.path, entry, segment.end)
+            except OSError:
+                self._current = None  # nothing is read behind half an entry
+                raise
+            end = segment.end = segment.end + len(entry)
+            if files:
+                segment.names.setdefault(key, set()).update([one.name for one in files])
+            segment.steps += 1
+        try:
+            yield segment, end
+        finally:
+            with self._lock:
+                segment.steps -= 1
+                if segment is not self._current:
+                    self._step_ended.notify()
+
+    def void(self, key: ReplicaKey) -> None:
+        """Have a start pass over all entries of a replica so far."""
+        with self.entered(key, ()) as place:
+            self.sync(*place)
+            with self._lock:
+                for segment in self._all:
+                    segment.names.pop(key, None)
+
+    def close(self) -> None:
+        """Have later entries go to a new file."""
+        with self._lock:
+            self._current = None
+
+    def closed(self) -> tuple[Sequence[Segment], list[tuple[ReplicaKey, set[str]]]]:
+        """The files that take no more entries and what they name, once all their steps have ended."""
+        with self._lock:
+            closed = [segment for segment in self._all if segment is not self._current]
+            self._step_ended.wait_for(lambda: not any(segment.steps for segment in closed))
+            return closed, [(key, set(names)) for segment in closed for key, names in segment.names.items()]
+
+    def remove(self, closed: Sequence[Segment]) -> None:
+        """Remove what `closed` has given, durably."""
+        for segment in closed:
+            durable.unlink(segment.path, is_missing_fine=True)
+            sync_directory(self._directory)  # for each: one that came back alone would say what is past
+            with self._lock:
+                self._all = self._all[1:]
+            if segment.descriptor >= 0:
+                os.close(segment.descriptor)
+
+    def sync(self, segment: Segment, end: int) -> None:
+        """Return when a file is durable up to `end`: by this thread's sync, or by one that began after its write.
+
+        Raises OSError: it may be durable all the same.
+        """
+        with segment.syncing:
+            if segment.synced >= end:
+                return
+            if segment.has_failed:
+                raise OSError(errno.EIO, os.strerror(errno.EIO), str(segment.path))
+            written = segment.end
+            try:
+                durable.sync(segment.descriptor, segment.path)
+            except OSError:
+                segment.has_failed = True
+                with self._lock:
+                    self._current = None
+                raise
+            segment.synced = written
+
+    def _begin(self) -> Segment:
+        number = int(self._all[-1].path.name.partition("-")[0]) + 1 if self._all else 1
+        path = self._directory / f"{number:012}-{secrets.token_hex(16)}"
+        segment = Segment(path, durable.create(path, os.O_WRONLY | os.O_EXCL, 0o600))
+        self._all += (segment,)
+        sync_directory(self._directory)
+        return segment
+
+
+def read_entries(directory: Path) -> Iterator[Entry]:
+    """All entries of a log, oldest first. Raises Corrupt, OSError."""
+    for path in _files_in(directory):
+        yield from parse_entries(path.read_bytes(), path.name)
+
+
+def _files_in(directory: Path) -> list[Path]:
+    return sorted(path for path in directory.glob("*") if _NAME.fullmatch(path.name))

@@ -1,0 +1,139 @@
+"""The steps of a small round by the redo log (`git/disk/redo_log.py`): each waits for one sync, which it shares with others.
+
+    prepare   record and pack are promised to the journal; for a create, the whole directory is
+    apply     references are locked and looked at -> pack, references, HEAD, history are written; the journal's files mostly never are
+
+Each step says False where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
+references that git or `packed_edits.py` moves, a history that may be rewritten. The caller holds the replica's lock.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator, Sequence
+from contextlib import ExitStack
+from typing import Final
+
+from meshnode.base.ids import HEAD, symbolic_target
+from meshnode.core.refs import RefEdit
+from meshnode.core.round import Round
+from meshnode.git.disk.files import disk_errors
+from meshnode.git.disk.layout import DIRECTORIES, skeleton_files
+from meshnode.git.disk.redo_entries import FileState
+from meshnode.git.disk.redo_files import STATE
+from meshnode.git.disk.threads import Batches
+from meshnode.git.replica.journal import HASH_BYTES, JournalRecord, format_record, parse_record
+from meshnode.git.replica.loose_refs import are_in, lock_at_start
+from meshnode.git.replica.packed_edits import EDITS_MIN
+from meshnode.git.replica.packs import open_pack_of
+from meshnode.git.replica.refs import format_value
+from meshnode.git.replica.replica_files import ReplicaFiles
+from meshnode.git.replica.state import encode_state, state_at_creation
+
+PACK_BYTES_MAX: Final = 256 << 10
+"""Largest pack that goes through the log, where it is written twice more."""
+_NAME_BYTES_MAX: Final = 250
+"""A reference that is no longer can be a file, and so can its lock."""
+_JOURNAL: Final = "mesh/journal"
+_HISTORY: Final = "mesh/history"
+_NEW: Final = [*(FileState(f"{name}/", b"") for name in (*DIRECTORIES, "mesh", _JOURNAL)), FileState(_HISTORY, b"")]
+
+
+class SmallSteps:
+    """Changes files; what memory says of a replica is the caller's to change."""
+
+    def __init__(self, replicas: ReplicaFiles) -> None:
+        self._replicas = replicas
+        self._layout = replicas.layout
+        self._redo = replicas.redo
+        self._batches = Batches()
+
+    async def prepare(self, round_: Round, *, is_first: bool) -> bool:
+        """Keep a round and its objects in a replica's journal; one that `is_first` makes the replica. Raises as `on_disk`."""
+        files = self._plan_journal(round_)
+        if not files or (is_first and round_.fork_parent is not None):
+            return False
+        with disk_errors():
+            return await self._batches.begin(self._prepare(round_, files, is_first=is_first))
+
+    async def publish(self, round_: Round) -> bool:
+        """Apply a round of the journal. Raises as `on_disk`; Corrupt: its record is damaged."""
+        if not self._is_small(round_):
+            return False
+        with disk_errors():
+            return await self._batches.begin(self._publish(round_))
+
+    def _prepare(self, round_: Round, files: list[FileState], *, is_first: bool) -> Generator[None, None, bool]:
+        if is_first:
+            if os.path.lexists(self._layout.repository(round_.key)):
+                return False
+            skeleton = [FileState(*file) for file in skeleton_files(round_.object_format).items()]
+            files = [*_NEW, *skeleton, *files, FileState(STATE, encode_state(state_at_creation(round_)))]
+        yield from self._redo.promise(round_.key, files)
+        return True
+
+    def _publish(self, round_: Round) -> Generator[None, None, bool]:
+        key, kept = round_.key, f"{_JOURNAL}/{round_.round_id}"
+        record = self._redo.read(key, f"{kept}.json")
+        if record is None:
+            return False
+        pack_id, encoded = parse_record(record, round_.round_id)
+        files = self._plan_objects(round_, kept, pack_id) if pack_id else []
+        if files is None:
+            return False
+        is_new = self._redo.is_unwritten(key, STATE)
+        with ExitStack() as held:
+            locks = {} if is_new else lock_at_start(held, self._layout.repository(key), round_.edits)
+            if locks is None:
+                return False
+            history = FileState(_HISTORY, *self._replicas.history(key).next_line(round_, encoded, is_first=is_new))
+            files += [*_plan_refs(round_.edits), history, FileState(f"{kept}.json", None)]
+            yield from self._redo.write(key, files, {name: lock.put for name, lock in locks.items()})
+        return True
+
+    def _is_small(self, round_: Round) -> bool:
+        """Whether both steps are likely to go by the log: else the second would sync what the first has not."""
+        if len(round_.edits) >= EDITS_MIN or not self._redo.is_open():
+            return False
+        is_plain = all(edit.name == HEAD or (round_.has_pack and _is_plain(edit)) for edit in round_.edits)
+        return is_plain and not self._replicas.history(round_.key).may_be_rewritten(round_)
+
+    def _plan_journal(self, round_: Round) -> list[FileState]:
+        """The files of a round in the journal; none where it is not for the log."""
+        kept = f"{_JOURNAL}/{round_.round_id}"
+        if not self._is_small(round_):
+            return []
+        if not round_.has_pack:
+            return [FileState(f"{kept}.json", format_record(JournalRecord(round_, "")))]
+        whole = self._replicas.held_pack(round_.key, round_.round_id)
+        if whole is None or len(whole.data) > PACK_BYTES_MAX or self._replicas.quarantine(round_.key, round_.round_id):
+            return []
+        record = FileState(f"{kept}.json", format_record(JournalRecord(round_, whole.fix.pack_id)))
+        return [FileState(f"{kept}.pack", whole.data), FileState(f"{kept}.idx", whole.index), record]
+
+    def _plan_objects(self, round_: Round, kept: str, pack_id: str) -> list[FileState] | None:
+        """A pack goes from the journal to where git looks; None where it is not for the log, or lacks what references are to name."""
+        if not self._redo.is_unwritten(round_.key, f"{kept}.pack"):
+            return None  # it came another way and may be large, or has been synced
+        pack, index = self._redo.read(round_.key, f"{kept}.pack"), self._redo.read(round_.key, f"{kept}.idx")
+        edits = [edit for edit in round_.edits if edit.name != HEAD]
+        if not pack or not index or not are_in(edits, open_pack_of(pack, index, HASH_BYTES[round_.object_format])):
+            return None
+        seen = f"objects/pack/pack-{pack_id}"
+        gone = [FileState(f"{kept}.pack", None), FileState(f"{kept}.idx", None)]
+        return [FileState(f"{seen}.pack", pack), FileState(f"{seen}.idx", index), *gone]
+
+
+def _is_plain(edit: RefEdit) -> bool:
+    return edit.new is not None and symbolic_target(edit.new) is None and len(edit.name.encode()) <= _NAME_BYTES_MAX
+
+
+def _plan_refs(edits: Sequence[RefEdit]) -> list[FileState]:
+    """Loose references, each behind the directories that may be new for it, and HEAD last."""
+    files = []
+    for edit in sorted(edits, key=lambda edit: edit.name == HEAD):
+        parts = edit.name.split("/")
+        first = 3 if parts[1:2] == ["heads"] else 2
+        files += [FileState("/".join(parts[:end]) + "/", b"") for end in range(first, len(parts))]
+        files.append(FileState(edit.name, format_value(edit.new)))
+    return files

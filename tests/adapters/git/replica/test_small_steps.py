@@ -1,0 +1,253 @@
+"""Small rounds by the redo log, on disks that are full, fail, or are changed by others. Power cuts are in `tests/crash`."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from meshnode.base.errors import Corrupt, MeshError, Overloaded
+from meshnode.base.ids import HEAD, RepositoryId, symbolic
+from meshnode.core.round import ReplicaKey, Round, WriteKind
+from meshnode.git.disk import durable, redo_log
+from meshnode.git.disk.durable import Change
+from meshnode.git.process.command import GitCommands
+from meshnode.git.replica.description import describe_disk
+from meshnode.git.replica.pack_writer import write_pack
+from meshnode.git.replica.store import open_stores
+from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
+from tests.contract.replica_fixtures import KEY, MAIN, Writes
+from tests.crash.verify import git, stock_refs
+
+
+class Node:
+    """A data directory whose log is in use, and what was done to it."""
+
+    def __init__(self, data: Path) -> None:
+        self.data, self.writes, self.tip = data, Writes(), None
+        self.changes: list[Change] = []
+        self.refuse = lambda _change: 0
+        self.start()
+
+    def start(self) -> None:
+        """As after `kill -9`."""
+        self.stores = open_stores(self.data, GitCommands())
+        self.store, self.replicas = self.stores.store, self.stores.replicas
+        self.replicas.redo.is_allowed = lambda: True
+        self.path = self.replicas.layout.repository(KEY)
+
+    @contextmanager
+    def see(self, change: Change) -> Iterator[None]:
+        if number := self.refuse(change):
+            raise OSError(number, os.strerror(number))
+        self.changes.append(change)
+        yield
+
+    def syncs(self) -> list[Path]:
+        """What was synced since this was last asked."""
+        found = [change.path for change in self.changes if change.kind in {"sync", "sync_all"}]
+        self.changes.clear()
+        return found
+
+    def log(self) -> list[Path]:
+        return sorted((self.data / "redo").iterdir())
+
+    async def vote(self) -> Round:
+        """Prepare a push of one commit; the first one creates."""
+        file = make_file(str(self.tip).encode())
+        tree = make_tree({"a": file})
+        commit = make_commit(None, "text", tree)
+        changes = {MAIN: commit.oid} if self.tip else {HEAD: symbolic(MAIN), MAIN: commit.oid}
+        round_ = self.writes.draft(WriteKind.UPDATE if self.tip else WriteKind.CREATE, changes, has_pack=True)
+        small = await self.stores.packs.read_first(make_pack([file, tree, commit]), "sha1", [commit.oid])
+        await self.stores.packs.take_whole(KEY, round_.round_id, "sha1", self.stores.packs.join([small], "sha1"))
+        await self.store.prepare(round_)
+        return round_
+
+    async def apply(self, round_: Round) -> None:
+        self.tip = round_.edits[-1].new
+        await self.store.apply(self.writes.publish(round_))
+
+    async def push(self) -> None:
+        await self.apply(await self.vote())
+
+    async def check(self, generation: int) -> None:
+        """Memory, files and stock git say the same, and nothing is left."""
+        state = await self.store.load(KEY)
+        assert (state.generation, state.prepared) == (generation, ())
+        assert (await self.stores.reader.inspect(KEY, is_deep=False)).state == state
+        assert stock_refs(self.path) == {HEAD: symbolic(MAIN), MAIN: self.tip}
+        assert await self.stores.reader.fsck(KEY) == []
+        assert [*(self.path / "mesh/journal").iterdir(), *self.path.rglob("*.lock"), *self.path.rglob("*.tmp")] == []
+
+
+@pytest.fixture
+async def node(tmp_path: Path):
+    made = Node(tmp_path)
+    durable.observe(made.see)
+    yield made
+    durable.observe(None)
+
+
+def failing(number: int, kinds: set[str], place: str):
+    return lambda change: number * (change.kind in kinds and f"/{place}" in str(change.path))
+
+
+async def test_each_step_of_a_push_waits_for_one_sync_and_nothing_is_seen_before_the_second(node: Node) -> None:
+    await node.push()
+    node.syncs()
+    round_ = await node.vote()
+    assert node.syncs() == node.log()
+    assert git(node.path, "cat-file", "-e", round_.edits[0].new).returncode
+    await node.apply(round_)
+    assert node.syncs() == node.log()
+    await node.check(2)
+
+
+async def test_steps_that_come_together_share_a_sync(node: Node) -> None:
+    await node.push()
+    node.syncs()
+    rounds = [Writes(ReplicaKey(KEY.home, RepositoryId(f"{number:032x}"))).create() for number in range(40)]
+    await asyncio.gather(*map(node.store.prepare, rounds))
+    assert len(node.syncs()) == 1
+    await asyncio.gather(*map(node.store.apply, rounds))
+    assert len(node.syncs()) == 1
+    assert len(await node.store.list_replicas()) == 41
+
+
+async def test_the_log_is_not_used_until_the_cluster_allows_it_nor_when_it_is_long(node: Node, monkeypatch) -> None:
+    node.replicas.redo.is_allowed = lambda: False
+    await node.push()
+    assert node.log() == []
+    node.replicas.redo.is_allowed = lambda: True
+    monkeypatch.setattr(redo_log, "BYTES_MAX", 1)
+    await node.push()
+    assert not node.replicas.redo.holds(KEY)
+    await node.check(2)
+
+
+async def test_two_turns_empty_the_log_and_write_a_vote_that_is_still_open(node: Node) -> None:
+    round_ = await node.vote()
+    node.replicas.redo.turn()
+    assert (len(node.log()), node.path.exists()) == (1, False)
+    node.replicas.redo.turn()
+    assert node.log() == []
+    node.start()
+    assert (await node.store.load(KEY)).prepared == (round_,)
+    assert (await node.store.last_run()).touched == (KEY,)
+    await node.apply(round_)
+    await node.check(1)
+
+
+async def test_a_replica_that_is_only_promised_is_there_for_whoever_looks(node: Node) -> None:
+    round_ = await node.vote()
+    assert [one.prepared for one in describe_disk(node.data)[0]] == [(round_,)]
+    shutil.rmtree(node.path)
+    assert (await node.stores.reader.snapshot(KEY)).refs == {}
+    assert not await node.stores.reader.absent_files(KEY)
+    await node.store.discard(KEY, round_.round_id)
+    node.start()
+    assert await node.store.list_replicas() == []
+
+
+@pytest.mark.parametrize(
+    ("number", "kind", "error"), [(errno.ENOSPC, "write", Overloaded), (errno.EIO, "sync", Corrupt)]
+)
+async def test_a_log_that_takes_no_entry_gives_no_vote_and_goes_on_in_another_file(node: Node, number, kind, error):
+    await node.push()
+    node.refuse = failing(number, {kind}, "redo/")
+    with pytest.raises(error):
+        await node.vote()
+    node.refuse = lambda _: 0
+    assert (await node.store.load(KEY)).prepared == ()
+    await node.push()
+    assert len(node.log()) == 2
+    await node.check(2)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize("place", ["redo.tmp", "main.lock", "history"])
+async def test_what_a_full_disk_did_not_take_is_kept_in_the_log_until_there_is_room(node: Node, place, is_killed):
+    await node.push()
+    round_ = await node.vote()
+    node.refuse = failing(errno.ENOSPC, {"write"}, {"main.lock": "refs/heads/"}.get(place, "mesh/") + place)
+    with pytest.raises(Overloaded):
+        await node.apply(round_)
+    node.refuse = failing(errno.ENOSPC, {"write"}, "repositories/")
+    await node.replicas.checkpoint()
+    if is_killed:
+        node.start()
+    with pytest.raises(Overloaded):
+        await node.store.load(KEY)
+    assert node.log()
+    node.refuse = lambda _: 0
+    await node.check(2)
+    await node.replicas.checkpoint()
+    assert node.log() == []
+
+
+async def test_a_replica_can_be_dropped_where_the_log_has_no_room_to_say_so(node: Node) -> None:
+    await node.push()
+    node.refuse = failing(errno.ENOSPC, {"write"}, "")
+    assert await node.store.drop(KEY)
+    node.start()
+    assert await node.store.list_replicas() == []
+
+
+async def test_after_a_sync_that_failed_the_log_stays_for_the_next_start(node: Node, caplog) -> None:
+    await node.push()
+    node.refuse = failing(errno.EIO, {"sync"}, "repositories/")
+    await node.replicas.checkpoint()
+    node.refuse = lambda _: 0
+    await node.replicas.checkpoint()
+    assert [record.message for record in caplog.records] == ["checkpoint_failed"] * 2
+    with pytest.raises(MeshError, match="check the disk, and restart this node"):
+        await node.vote()
+    (node.path / MAIN).write_bytes(b"")  # what the disk had not taken
+    node.start()
+    assert node.log() == []
+    await node.check(1)
+
+
+async def test_a_lock_of_somebody_elses_keeps_a_round_out_of_the_log(node: Node) -> None:
+    await node.push()
+    round_ = await node.vote()
+    (node.path / f"{MAIN}.lock").write_text("theirs")
+    await node.apply(round_)
+    assert not node.replicas.redo.holds(KEY)
+    assert (node.path / f"{MAIN}.lock").read_text() == "theirs"
+    (node.path / f"{MAIN}.lock").unlink()
+    await node.check(2)
+
+
+@pytest.mark.parametrize("harm", ["gone", "older"])
+async def test_nothing_is_written_into_what_is_not_the_replica_that_the_log_speaks_of(node: Node, harm, caplog):
+    await node.push()
+    shutil.copytree(node.path, node.data / "copy")
+    await node.push()
+    await node.replicas.checkpoint()
+    await node.push()
+    shutil.rmtree(node.path)
+    if harm == "older":
+        (node.data / "copy").rename(node.path)
+    node.start()
+    state = await node.store.load(KEY)
+    assert (state and state.generation, node.path.exists()) == {"gone": (None, False), "older": (1, True)}[harm]
+    assert "replica_not_redone" in caplog.messages
+
+
+async def test_a_pack_that_lacks_what_a_reference_is_to_name_is_not_applied_by_the_log(node: Node) -> None:
+    await node.push()
+    round_ = node.writes.update({MAIN: "1" * 40}, has_pack=True)
+    await node.stores.packs.take_whole(KEY, round_.round_id, "sha1", write_pack({}, "sha1"))
+    await node.store.prepare(round_)
+    with pytest.raises(Corrupt):
+        await node.store.apply(round_)
+    node.start()
+    assert stock_refs(node.path)[MAIN] == node.tip

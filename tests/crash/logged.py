@@ -1,0 +1,108 @@
+"""Scenarios of small rounds that go by the redo log, and of what comes between them. The power is cut in these."""
+
+from __future__ import annotations
+
+from meshnode.base.ids import HEAD, ObjectId, RepositoryName, symbolic
+from meshnode.core.round import Round, WriteKind
+from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes
+from tests.crash.ledger import Dropped
+from tests.crash.scenario import Scenario
+from tests.crash.site import Site
+from tests.crash.writes import NESTED, forked
+
+
+class Logged(Scenario):
+    """What the others have in common: three packs that come whole, one on the other."""
+
+    is_logged = True
+
+    async def prepare(self, site: Site) -> None:
+        objects, self.writes = site.objects, Writes()
+        self.shipments = {
+            tip: await site.ship(Writes().create(), [tip, *more])
+            for tip, more in ((objects.first, ()), (objects.second, ()), (objects.third, [objects.tag]))
+        }
+
+    async def vote(self, site: Site, tip: ObjectId, draft: Round) -> Round:
+        return await site.receive_whole(draft, self.shipments[tip], [tip])
+
+    async def push(self, site: Site, tip: ObjectId, changes: dict) -> None:
+        await site.publish(self.writes, await self.vote(site, tip, self.writes.update(changes)))
+
+    async def create(self, site: Site) -> None:
+        first = site.objects.first
+        draft = self.writes.draft(WriteKind.CREATE, {HEAD: symbolic(MAIN), MAIN: first})
+        await site.publish(self.writes, await self.vote(site, first, draft))
+
+
+class LoggedCreate(Logged):
+    """A repository is created without a push, gets another default branch and another name."""
+
+    async def act(self, site: Site) -> None:
+        writes = self.writes
+        await site.publish(writes, await site.vote(writes.create()))
+        await site.publish(writes, await site.vote(writes.draft(changes={HEAD: symbolic(SIDE)})))
+        await site.publish(writes, await site.vote(writes.draft(WriteKind.RENAME, name=RepositoryName("other/name"))))
+
+
+class LoggedPushes(Logged):
+    """Pushes, with checkpoints between a vote and its apply, and behind the last."""
+
+    async def act(self, site: Site) -> None:
+        objects = site.objects
+        await self.create(site)
+        round_ = await self.vote(site, objects.second, self.writes.update({MAIN: objects.second}))
+        await site.stores.replicas.checkpoint()
+        await site.publish(self.writes, round_)
+        await self.push(site, objects.third, {MAIN: objects.third, NESTED: objects.third, TAG: objects.tag})
+        await site.stores.replicas.checkpoint()
+
+
+class LoggedTurns(Logged):
+    """The older of two files of the log goes while a vote is open in the newer one; then the whole file system is synced."""
+
+    async def act(self, site: Site) -> None:
+        objects, redo = site.objects, site.stores.replicas.redo
+        draft = self.writes.draft(WriteKind.CREATE, {HEAD: symbolic(MAIN), MAIN: objects.first})
+        round_ = await self.vote(site, objects.first, draft)
+        redo.turn()
+        await site.publish(self.writes, round_)
+        round_ = await self.vote(site, objects.second, self.writes.update({MAIN: objects.second}))
+        redo.turn()
+        await site.publish(self.writes, round_)
+        redo.one_by_one_max = 0
+        redo.turn()
+
+
+class LoggedBesideGit(Logged):
+    """What the log says is outdated by rounds that git applies: a reference goes back, and one that went was a directory."""
+
+    async def act(self, site: Site) -> None:
+        objects, writes = site.objects, self.writes
+        await self.create(site)
+        await self.push(site, objects.second, {MAIN: objects.second, NESTED: objects.second})
+        await site.publish(writes, await site.vote(writes.update({MAIN: objects.first, NESTED: None})))
+        await self.push(site, objects.third, {NESTED.rpartition("/")[0]: objects.third})
+
+
+class LoggedCombine(Logged):
+    """Packs that only the log has durably are combined, and a round is aborted."""
+
+    async def act(self, site: Site) -> None:
+        objects = site.objects
+        await self.create(site)
+        await self.push(site, objects.second, {MAIN: objects.second})
+        await site.stores.upkeep.combine(KEY, await site.stores.upkeep.packs(KEY))
+        aborted = await self.vote(site, objects.third, self.writes.update({MAIN: objects.third}))
+        site.tell(Dropped(aborted))
+        await site.stores.store.discard(KEY, aborted.round_id)
+
+
+class LoggedFamily(Logged):
+    """A fork leans on what only the log has durably; its parent is deleted."""
+
+    async def act(self, site: Site) -> None:
+        await self.create(site)
+        fork = Writes(FORK)
+        await site.publish(fork, await site.vote(forked(fork, site)))
+        await site.publish(self.writes, await site.vote(self.writes.draft(WriteKind.DELETE)))
