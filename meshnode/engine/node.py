@@ -257,7 +257,9 @@ class NodeEngine:
             repair=self.repairs.enqueue,
             on_read_again=self._on_read_again,
         )
-        self.record_feed = EntryFeed(site=self.site, prefix=RECORDS, followers=(self.sweeper, self.index))
+        self.record_feed = EntryFeed(
+            site=self.site, prefix=RECORDS, followers=(self.sweeper, self.index), is_busy=self.activity.is_busy
+        )
         self.damaged = DamagedReplicas(
             site=self.site,
             records=self.records,

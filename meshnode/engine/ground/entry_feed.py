@@ -10,7 +10,7 @@ So what rests costs nothing, and an entry that is written ten times in that mome
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import aclosing
 from dataclasses import field
 from itertools import islice
@@ -23,6 +23,8 @@ PAGE: Final = 200
 """Entries read at once: decoding more would hold up the loop."""
 PAGE_PAUSE_MS: Final = 40
 """Pause between pages: whoever starts has better things to do. A hundred thousand entries take half a minute."""
+BUSY_PAUSE_MS: Final = 200
+"""The same for the first reading on a node that is busy with writes: two minutes. Later ones keep changes waiting that are relied on."""
 KEYS_AT_ONCE: Final = 64
 FULL_MS: Final = 86_400_000
 """Time from one reading of everything to the next where the watch had no gap."""
@@ -54,6 +56,7 @@ class EntryFeed:
     prefix: str
     followers: Sequence[Follower]
     """Followers in the order in which each change is told to them."""
+    is_busy: Callable[[], bool] = lambda: False
     complete_since: int = field(default=0, init=False)
     """The followers know of every entry that was not written after this revision; 0: not yet."""
     _changed: dict[str, None] = field(default_factory=dict, init=False)
@@ -112,7 +115,7 @@ class EntryFeed:
             if len(page) < PAGE:
                 break
             after = page[-1].key
-            await self.site.clock.sleep(PAGE_PAUSE_MS)
+            await self.site.clock.sleep(BUSY_PAUSE_MS if self.is_busy() and not self.complete_since else PAGE_PAUSE_MS)
         for follower in self.followers:
             follower.completed()
         self.complete_since = began_at or 0

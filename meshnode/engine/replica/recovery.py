@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable
 from functools import partial
 from typing import Final, TypeVar
 
@@ -25,13 +25,14 @@ from meshnode.core.formats import LATER_LOOKS
 from meshnode.core.keys import RECORDS
 from meshnode.core.record import Record, decode_record
 from meshnode.core.round import ReplicaKey
+from meshnode.engine.ground.intervals import rest
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.ranges import read_pages
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.catalog_age import CatalogAge
 from meshnode.engine.replica.disowning import Disowning
 from meshnode.engine.replica.first_look import FirstLook
-from meshnode.engine.replica.first_use import FirstUse
+from meshnode.engine.replica.first_use import REST_FACTOR, FirstUse
 from meshnode.ports import LastRun, ReplicaStore
 
 log = logging.getLogger("meshnode.engine")
@@ -40,7 +41,7 @@ LOOKS_AT_ONCE: Final = 8
 CATALOG_PAUSE_MS: Final = 500
 PAGE: Final = 500
 FIRST_MAX: Final = 200
-"""Replicas that are looked at before the node serves, a second's work; after a busy time or a long absence the others follow at once."""
+"""Replicas that are looked at before the node serves, a second's work; after a busy time or a long absence the others follow next."""
 
 T = TypeVar("T")
 
@@ -75,18 +76,21 @@ class Recovery:
             except ReplicaBehind:  # of a record that is older than the replica
                 await self._retrying(self.age.check)
             if others := keys[FIRST_MAX:]:
-                self.site.supervisor.spawn("first-looks", self._look_at_others(others))
+                self.site.supervisor.spawn("first-looks", self._look_at_others(others, frozenset(missed)))
             log.info("recovered", extra={"replicas": len(looked), "others": "before their first use"})
         else:
             await self._look_at_everything()
 
-    async def _look_at_others(self, keys: Iterable[ReplicaKey]) -> None:
-        """One after the other, beside requests. The sweep of everything would come to them too, but much later."""
+    async def _look_at_others(self, keys: Iterable[ReplicaKey], missed: Container[ReplicaKey]) -> None:
+        """One after the other, without a rest where they have `missed` writes. The sweep would come to them too, but much later."""
         for key in keys:
+            since_ms = self.site.clock.monotonic_ms()
             try:
                 await self._retrying(partial(self.first_use.ready, key))
             except MeshError as error:
                 log.info("first_look_postponed", extra={"repository": key.repository, "error": str(error)})
+            if key not in missed:
+                await rest(self.site.clock, REST_FACTOR, since_ms=since_ms)
 
     async def _may_look_later(self, last: LastRun) -> bool:
         """Whether replicas that nothing happened to may wait."""

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from meshnode.base.errors import CatalogUnavailable
 from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import CatalogCall, MemoryCatalog, Moment
-from meshnode.engine.ground.entry_feed import FULL_MS, GATHER_MS, PAGE, EntryFeed
+from meshnode.engine.ground.entry_feed import BUSY_PAUSE_MS, FULL_MS, GATHER_MS, PAGE, EntryFeed
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.ports import Delete, Put
 from tests.sim.virtual_time import VirtualClock, run_virtual
@@ -48,7 +48,7 @@ class Scene:
         self.catalog = MemoryCatalog(clock=self.clock)
         self.follower = Follower()
         self.calls: list[CatalogCall] = []
-        self.is_away = False
+        self.is_away = self.is_busy = False
         self.supervisor = Supervisor()
 
     async def hook(self, call: CatalogCall) -> None:
@@ -64,7 +64,7 @@ class Scene:
         site = a_site(
             NodeId("n1"), catalog=self.catalog.client(self.hook), clock=self.clock, supervisor=self.supervisor
         )
-        EntryFeed(site=site, prefix="things/", followers=(self.follower,)).start()
+        EntryFeed(site=site, prefix="things/", followers=(self.follower,), is_busy=lambda: self.is_busy).start()
 
 
 def play(story: Callable[[Scene], Awaitable[None]]) -> None:
@@ -89,6 +89,21 @@ def test_everything_is_read_once_a_page_at_a_time_and_then_nothing_while_it_rest
         assert len(scene.calls) == 3
         await scene.clock.sleep(3_600_000)
         assert len(scene.calls) == 3, "an hour of rest costs no read"
+
+    play(story)
+
+
+def test_the_first_reading_gives_way_while_the_node_is_busy() -> None:
+    async def story(scene: Scene) -> None:
+        for number in range(2 * PAGE + 1):
+            await scene.put(**{f"{number:05d}": "x"})
+        scene.is_busy = True
+        scene.start()
+        await scene.clock.sleep(BUSY_PAUSE_MS - 1)
+        assert len(scene.follower.known) == PAGE
+        scene.is_busy = False
+        await scene.clock.sleep(BUSY_PAUSE_MS // 2)
+        assert scene.follower.is_complete
 
     play(story)
 
