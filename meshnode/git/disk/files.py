@@ -29,11 +29,11 @@ T = TypeVar("T")
 NO_SPACE: Final = "no space left on device"
 NO_SPACE_IN_GIT: Final = "No space left on device"
 """How git says it, in the C locale."""
-NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 RETRY_FULL_MS: Final = 10_000
 """A full disk needs a person or a repack: retrying sooner only adds load."""
 
 _SHORT_BYTES: Final = 16 << 10
+_FULL: Final = {errno.ENOSPC, errno.EDQUOT}
 
 
 def disk_full() -> Overloaded:
@@ -51,7 +51,7 @@ def disk_errors() -> Iterator[None]:
 
 
 def _translated(error: OSError) -> MeshError:
-    if error.errno in NO_ROOM:
+    if error.errno in _FULL:
         return disk_full()
     kind = Corrupt if error.errno == errno.EIO else MeshError
     return kind("file operation failed", cause=error.strerror, path=str(error.filename or ""))

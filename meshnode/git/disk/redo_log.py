@@ -24,7 +24,7 @@ from typing import Final
 from meshnode.base.errors import Corrupt
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import NO_ROOM, add_synced_directory, read_file
+from meshnode.git.disk.files import add_synced_directory, read_file
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState, fold_entries, fold_files
 from meshnode.git.disk.redo_files import STATE, Put, can_sync_all, redo_files, sync_names, write_files, write_replica
@@ -35,6 +35,8 @@ log = logging.getLogger("meshnode.git")
 BYTES_MAX: Final = 64 << 20
 """Where checkpoints fall so far behind, steps sync their own files. It bounds what is unwritten in memory, and what a start reads."""
 _LOCKS: Final = 64
+_DAMAGE: Final = frozenset({errno.EIO, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST, errno.ENAMETOOLONG})
+"""After these an entry is given up. Others pass, and may be met by all replicas at once: no room, no descriptors, no right."""
 
 Halves = Generator[None, None, None]
 """A step for `threads.Batches`: its entry is appended; then that is synced, and the rest done."""
@@ -104,7 +106,7 @@ class RedoLog:
                 self._write(key, self._add(key, files, segment), locks)
 
     def redo(self, key: ReplicaKey) -> None:
-        """Write what is unwritten of a replica. Raises OSError only for want of room."""
+        """Write what is unwritten of a replica. After an error that may pass it stays unwritten."""
         if key in self._unwritten:
             with self._lock_of(key):
                 if key in self._unwritten:
@@ -151,15 +153,15 @@ class RedoLog:
     def _remove_closed(self) -> None:
         with self._checkpointing:
             closed, named = self._segments.closed()
-            no_room = None
+            hindrance = None
             for key, _ in named:
                 try:
                     if self._since.get(key) in (None, *closed):
                         self.redo(key)
-                except OSError as error:  # the others may need none
-                    no_room = error
-            if no_room is not None:
-                raise no_room
+                except OSError as error:  # the others may do without what this one lacks
+                    hindrance = error
+            if hindrance is not None:
+                raise hindrance
             with self._noting_failure():
                 if self._file_system >= 0 and sum(len(names) for _, names in named) > self.one_by_one_max:
                     durable.sync_all(self._file_system, self._layout.redo)
@@ -202,7 +204,7 @@ class RedoLog:
         try:
             redo_files(self._layout.repository(key), self._unwritten[key])
         except (OSError, Corrupt) as error:
-            if isinstance(error, OSError) and error.errno in NO_ROOM:
+            if isinstance(error, OSError) and error.errno not in _DAMAGE:
                 raise
             # What that means is found as other damage is.
             log.warning("replica_not_redone", extra={"repository": key.repository, "error": str(error)})

@@ -192,6 +192,19 @@ async def test_what_a_full_disk_did_not_take_is_kept_in_the_log_until_there_is_r
     assert node.log() == []
 
 
+@pytest.mark.parametrize("number", [errno.EMFILE, errno.ENOMEM, errno.EACCES, errno.EROFS])
+async def test_a_vote_is_not_given_up_for_what_keeps_its_files_from_being_written_for_a_while(node: Node, number):
+    await node.push()
+    round_ = await node.vote()
+    node.refuse = failing(number, {"create"}, "repositories/")
+    await node.replicas.checkpoint()
+    node.start()
+    node.refuse = lambda _: 0
+    assert (await node.store.load(KEY)).prepared == (round_,)
+    await node.apply(round_)
+    await node.check(2)
+
+
 async def test_a_replica_can_be_dropped_where_the_log_has_no_room_to_say_so(node: Node) -> None:
     await node.push()
     node.refuse = failing(errno.ENOSPC, {"write"}, "")
