@@ -38,6 +38,7 @@ from meshnode.engine.replica.damage import DamagedReplicas
 from meshnode.engine.replica.repair_queue import RepairQueue
 from meshnode.engine.replica.repairer import Repairer, may_be_half_applied
 from meshnode.engine.replica.replicas import Replicas, position_of
+from meshnode.ports import ReplicaState
 
 log = logging.getLogger("meshnode.engine")
 
@@ -190,7 +191,7 @@ class FirstLook:
         """
         if record.state is not RepositoryState.ACTIVE or self.activity.is_damaged(key) or key in self._unusable:
             return
-        state = await self.replicas.disk.store.load(key)
+        state = await self._load(key)
         if state is not None and any(known.round_id == record.round_id for known in state.prepared):
             return  # nothing is lost, there was no room to apply it
         is_behind = state is not None and 0 < state.generation < record.generation
@@ -205,15 +206,21 @@ class FirstLook:
         """
         if record.state is not RepositoryState.ACTIVE or key in self._unusable:
             return False
-        return self.activity.is_damaged(key) or await self.replicas.disk.store.load(key) is None
+        return self.activity.is_damaged(key) or (await self._load(key) is None and key not in self._unusable)
+
+    async def _load(self, key: ReplicaKey) -> ReplicaState | None:
+        """The replica's state. One without room for what the redo log has of it has none, and is unusable: also after any apply."""
+        try:
+            return await self.replicas.disk.store.load(key)
+        except Overloaded:
+            self._unusable.add(key)
+            return None
 
     async def _is_good(self, key: ReplicaKey, record: Record) -> bool:
         if self.site.own in record.inconsistent or self.activity.is_damaged(key) or key in self._unusable:
             return False
-        try:
-            state = await self.replicas.disk.store.load(key)
-        except Overloaded:  # out of the record until there is room for what the redo log has of it
-            self._unusable.add(key)
+        state = await self._load(key)
+        if key in self._unusable:
             return False
         if state is None:
             return record.state is RepositoryState.DELETED
