@@ -88,7 +88,8 @@ class Batches:
     system call.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, in_thread: Callable[[Callable[[], Any]], asyncio.Future[Any]] = in_thread) -> None:
+        self._in_thread = in_thread
         self._waiting: list[tuple[Generator[None, None, Any], _Begun[Any]]] = []
         self._is_running = False
 
@@ -103,7 +104,14 @@ class Batches:
 
     def _run(self) -> None:
         batch, self._waiting = self._waiting[:BATCH_MAX], self._waiting[BATCH_MAX:]
-        in_thread(partial(_do_halves, batch)).add_done_callback(self._end)
+        try:
+            self._in_thread(partial(_do_halves, batch)).add_done_callback(self._end)
+        except (
+            RuntimeError
+        ) as error:  # no thread could be started; nobody can take these back, so they would wait for ever
+            for _, result in (*batch, *self._waiting):
+                result.set_exception(error)
+            self._waiting, self._is_running = [], False
 
     def _end(self, done: asyncio.Future[list[Callable[[], None]]]) -> None:
         for ending in done.result():

@@ -11,7 +11,7 @@ import pytest
 
 from meshnode.base.errors import Overloaded
 from meshnode.git.disk.files import on_disk
-from meshnode.git.disk.threads import BATCH_MAX, THREADS_MAX, Batches, finish_once_begun
+from meshnode.git.disk.threads import BATCH_MAX, THREADS_MAX, Batches, finish_once_begun, in_thread
 
 WAIT_S = 30
 
@@ -99,3 +99,23 @@ async def test_all_first_halves_of_a_batch_come_before_the_second_ones_and_each_
     assert steps == ["one 1", "failing 1", "early 1", "other 1", "one 2", "other 2"]
     many = [batches.begin(halves(str(number))) for number in range(2 * BATCH_MAX + 1)]
     assert await asyncio.gather(*many) == [str(number) for number in range(len(many))]
+
+
+async def test_a_batch_that_gets_no_thread_fails_and_the_next_one_runs() -> None:
+    refusals = [RuntimeError("can't start new thread")]
+
+    def begin(work):
+        if refusals:
+            raise refusals.pop()
+        return in_thread(work)
+
+    def halves():
+        yield
+        return "done"
+
+    batches = Batches(begin)
+    failed = [batches.begin(halves()) for _ in range(BATCH_MAX + 1)]
+    _, waiting = await asyncio.wait(failed, timeout=WAIT_S)
+    assert not waiting
+    assert {type(one.exception()) for one in failed} == {RuntimeError}
+    assert await batches.begin(halves()) == "done"
