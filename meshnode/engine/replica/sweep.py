@@ -216,9 +216,8 @@ class Sweeper:
 
     async def _has_followed(self, record: RecordSummary) -> bool:
         """Whether a replica that was consistent has applied the round that changed its record, as nearly all have."""
-        key = ReplicaKey(
-            record.partition, record.repository
-        )  # one that lives elsewhere is not found so, and is looked at
+        # One that does not live at its home is not found so, and is looked at.
+        key = ReplicaKey(record.partition, record.repository)
         if not record.is_live or self._site.own in record.inconsistent or not self._activity.consistent_since_ms(key):
             return False
         try:

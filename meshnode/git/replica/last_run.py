@@ -1,6 +1,6 @@
 """What a node's disk tells its next start, so that it need not look at every replica before it serves.
 
-    <data>/touched/<partition>-<repository>   an empty file: the replica was changed within the last minutes
+    <data>/touched/<partition>-<repository>   an empty file: the replica was changed within the last minutes, not by the redo log alone
     <data>/catalog-revision.json              how far the catalog had got a moment ago, as this node saw it
 
 A mark costs no sync of its own: it is made before the files that a change syncs, and the file systems in use keep that order.
