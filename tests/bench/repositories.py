@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import os
+import statistics
 import subprocess
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
+from random import Random
 from typing import Final
 
 from meshnode.v1 import ref_pb2, repository_pb2
@@ -27,8 +29,11 @@ REST_S: Final = 60
 """How long nobody asks anything. The disk is told every half minute what happened."""
 LOOKED_S: Final = 7_200
 MISSED: Final = 100
+READS: Final = 200
 CREATES: Final = 200
 IN_FLIGHT: Final = 16
+MOVING_S: Final = 120
+"""How long a removal is watched, from its first replica on."""
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
 TEMPLATE: Final = "many/template"
 
@@ -54,7 +59,7 @@ class _Measured:
         cluster = self._cluster
         cluster.meshnode("repo", "create", TEMPLATE)
         cluster.wait_consistent(TEMPLATE)
-        idle = self._processor_s()
+        idle = Series("empty", [self._processor_s()])
         cluster.down()
         names = [f"many/r{number:06d}" for number in range(self._count - 1)]
         asyncio.run(fill(cluster.data, [cluster.node_path(node) for node in cluster.numbers], TEMPLATE, names))
@@ -62,6 +67,7 @@ class _Measured:
         self.use(names)
         self._add("until every replica is looked at", _timed(self._wait_looked), "told")
         self._add("processor time of an idle node in a minute", self._processor_s(), "0.6 s more at most", idle)
+        self.remove(names)
 
     def use(self, names: list[str]) -> None:
         """Ask, restart, miss writes, create."""
@@ -79,6 +85,41 @@ class _Measured:
             )
             self._add(f"one create, {IN_FLIGHT} in flight", client.run(_create(client)), "below 10 ms")
 
+    def remove(self, names: list[str]) -> None:
+        """Have a fourth node take the place of the third, and read repositories that rest before and meanwhile."""
+        cluster = self._cluster
+        cluster.nodes = 4
+        cluster.up()
+        chance = Random(1)
+        with BenchClient(cluster.data) as client:
+
+            def read() -> float:
+                request = ref_pb2.GetDefaultBranchRequest(repository=chance.choice(names))
+                method = "/mesh.v1.RefService/GetDefaultBranch"
+                return _timed(lambda: client.run(client.calls.call(method, request, ref_pb2.GetDefaultBranchResponse)))
+
+            before = [read() for _ in range(READS)]
+            cluster.meshnode("node", "remove", "n3")
+            wait_until(lambda: self._rejoined(4), deadline_s=LOOKED_S, what="the first replica has moved")
+            began, meanwhile, told = time.perf_counter(), [], []
+            while time.perf_counter() - began < MOVING_S and self._rejoined(4) < self._count + CREATES:
+                meanwhile += [read() for _ in range(READS // 10)]
+                told.append(cluster.json("cluster", "status")["moves"])
+                time.sleep(2)
+        took, moved = time.perf_counter() - began, self._rejoined(4)
+        left = f"{moved:,} moved, {told[-1]['left_s']} s said to be left; " if told else ""
+        self._add("a node is removed: time a replica", took / moved, "the same with any number", note=left)
+        self._add("`cluster status` meanwhile", self._seconds("cluster", "status"), "below 1 s")
+        self._add(
+            "a read of one that rests meanwhile",
+            statistics.median(meanwhile or [read()]),
+            "no slower",
+            Series("before", before),
+        )
+
+    def _rejoined(self, node: int) -> int:
+        return (self._cluster.node_path(node) / "node.log").read_text().count('"replica_rejoined"')
+
     def _heal(self, client: BenchClient, names: list[str]) -> float:
         cluster = self._cluster
         cluster.stop(3)
@@ -87,13 +128,11 @@ class _Measured:
             client.run(
                 client.calls.call("/mesh.v1.RefService/SetDefaultBranch", request, ref_pb2.SetDefaultBranchResponse)
             )
-
-        def rejoined() -> int:
-            return (cluster.node_path(3) / "node.log").read_text().count('"replica_rejoined"')
-
-        wanted = rejoined() + len(names)
+        wanted = self._rejoined(3) + len(names)
         cluster.start(3)
-        return _timed(lambda: wait_until(lambda: rejoined() >= wanted, deadline_s=LOOKED_S, what="n3 has healed"))
+        return _timed(
+            lambda: wait_until(lambda: self._rejoined(3) >= wanted, deadline_s=LOOKED_S, what="n3 has healed")
+        )
 
     def _first_line_s(self, *arguments: str) -> float:
         command = [sys.executable, "-m", "meshnode", *arguments, "--data", str(self._cluster.data)]
@@ -104,11 +143,12 @@ class _Measured:
             raise RuntimeError(f"{command} exited {process.returncode}")
         return seconds
 
-    def _add(self, what: str, seconds: float, aim: str, against: float | None = None) -> None:
-        other = None if against is None else Series("empty", [against])
+    def _add(self, what: str, seconds: float, aim: str, against: Series | None = None, *, note: str = "") -> None:
         memory = max(_resident_mb(self._cluster.pid(node)) for node in self._cluster.numbers)
-        note = f"nodes have up to {memory} MB"
-        self._bench.table.add(Row(f"{self._count:,} repositories: {what}", Series("mesh", [seconds]), other, aim, note))
+        note += f"nodes have up to {memory} MB"
+        self._bench.table.add(
+            Row(f"{self._count:,} repositories: {what}", Series("mesh", [seconds]), against, aim, note)
+        )
 
     def _wait_looked(self) -> None:
         """Wait until every node has looked at all of its replicas."""
