@@ -60,6 +60,8 @@ class _Measured:
         cluster.meshnode("repo", "create", TEMPLATE)
         cluster.wait_consistent(TEMPLATE)
         idle = Series("empty", [self._processor_s()])
+        for command in ("repo list", "cluster status", "doctor"):  # their bytecode is made, as an installation has it
+            self._seconds(*command.split())
         cluster.down()
         names = [f"many/r{number:06d}" for number in range(self._count - 1)]
         asyncio.run(fill(cluster.data, [cluster.node_path(node) for node in cluster.numbers], TEMPLATE, names))
