@@ -1,9 +1,9 @@
 """Votes on rounds that another node sends together: each is taken, decided and answered by itself.
 
-    rounds -> a task each -> the first votes, and a moment for the others -> votes; `is_slow` where there is none yet
+    rounds -> a task each -> half of them vote, and as long again for the rest -> votes; `is_slow` where there is none yet
                                                   is_slow -> the round again, alone -> joins the same task -> its vote
 
-A vote is slow beside what votes usually take here: were all of them called slow on a busy node, each would cost it another call.
+A vote is slow only beside those that came with it: were all of them called slow on a busy node, each would cost it another call.
 A task goes on when nobody waits for it any more: what it decides is settled by the record, like any vote.
 """
 
@@ -16,7 +16,6 @@ from typing import Final, TypeAlias
 
 from meshnode.base.errors import InvalidRequest, MeshError, Overloaded
 from meshnode.base.ids import NodeId, RoundId, parse_round_id
-from meshnode.base.moving_median import MovingMedian
 from meshnode.core.round import ReplicaKey
 from meshnode.ports import Replication, StageOpen, StagePrepare, Vote
 from meshnode.rpc.pipeline.call import Call, request_id_of
@@ -29,13 +28,11 @@ from meshnode.wire.whole_rounds import PUBLISHED_MAX, ROUNDS_MAX, result_message
 
 log = logging.getLogger("meshnode.rpc")
 
-FIRST_MS: Final = 100
-"""How long rounds that came together wait for the first vote."""
+HALF_MS: Final = 400
+"""How long rounds that came together wait until half of them have their votes."""
 OTHERS_MS: Final = 50
-"""How long that one waits for the others: a coordinator gives up a replica that votes 150 ms after its quorum
-(`replication.grace_ms`)."""
-BUSY_MS_MAX: Final = 400
-"""Where votes usually take longer than those two, each is stretched to twice the usual time, up to this."""
+"""The least time that those wait for the others; else as long as they took. A coordinator waits as long again as its quorum took, and
+150 ms at least (`replication.grace_ms`)."""
 ALONE_MS: Final = 1_000
 """How long a call for one slow vote waits for it; it is asked for again, for as long as the round's leader wants it."""
 RUNNING_BYTES_MAX: Final = 64 << 20
@@ -52,7 +49,6 @@ class WholeRoundVotes:
         self._replication = replication
         self._running: dict[Asked, asyncio.Task[Result]] = {}
         self._running_bytes = 0
-        self._usual = MovingMedian()
 
     async def answer(self, request: pb.PrepareWholeRequest, call: Call) -> pb.PrepareWholeResponse:
         """What becomes of each round of a request. Raises InvalidRequest where it has too many."""
@@ -65,11 +61,7 @@ class WholeRoundVotes:
         if running and request.alone:
             await asyncio.wait(running, timeout=ALONE_MS / 1_000)
         elif running:
-            busy_ms = min(2 * self._usual.ms, BUSY_MS_MAX)
-            first_s = max(FIRST_MS, busy_ms) / 1_000
-            _, others = await asyncio.wait(running, timeout=first_s, return_when=asyncio.FIRST_COMPLETED)
-            if others and len(others) < len(running):
-                await asyncio.wait(others, timeout=max(OTHERS_MS, busy_ms) / 1_000)
+            await _until_only_slow_ones(running)
         return pb.PrepareWholeResponse(results=[result_message(_result_of(vote)) for vote in votes])
 
     def _begin(self, message: pb.WholeRound, call: Call) -> asyncio.Task[Result] | MeshError:
@@ -88,10 +80,8 @@ class WholeRoundVotes:
         self._running_bytes += size
         request_id = request_id_of({REQUEST_ID_KEY: message.request_id}, call.request_id)
         task = self._running[asked] = asyncio.create_task(self._vote(stage, asked, request_id), name="vote-whole")
-        begun_s = task.get_loop().time()
 
         def end(_: object) -> None:
-            self._usual.note((task.get_loop().time() - begun_s) * 1_000)
             del self._running[asked]
             self._running_bytes -= size
 
@@ -110,6 +100,19 @@ class WholeRoundVotes:
                 if not isinstance(error, MeshError):
                     log.exception("vote_failed")
                 return error
+
+
+async def _until_only_slow_ones(votes: set[asyncio.Task[Result]]) -> None:
+    """Wait until all votes are there, or those that are not take much longer than the others did."""
+    now_s = asyncio.get_running_loop().time
+    begun_s, waiting = now_s(), votes
+    while len(votes) - len(waiting) < max(1, len(votes) // 2):
+        left_s = begun_s + HALF_MS / 1_000 - now_s()
+        done, waiting = await asyncio.wait(waiting, timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
+        if not done:
+            return
+    if waiting:
+        await asyncio.wait(waiting, timeout=max(OTHERS_MS / 1_000, now_s() - begun_s))
 
 
 def _result_of(vote: asyncio.Task[Result] | MeshError) -> Result | None:

@@ -9,7 +9,7 @@ from meshnode.base.errors import InvalidRequest, Overloaded
 from meshnode.base.ids import RoundId
 from meshnode.peer.grpc import GrpcPeers
 from meshnode.ports import StagePrepare
-from meshnode.rpc.cluster.whole_rounds import FIRST_MS, RUNNING_BYTES_MAX, WholeRoundVotes
+from meshnode.rpc.cluster.whole_rounds import HALF_MS, RUNNING_BYTES_MAX, WholeRoundVotes
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import ROUNDS_MAX, result_of, whole_message
 from tests.contract.test_peers import OPENING, _dial, _stages
@@ -90,29 +90,37 @@ async def test_a_slow_vote_is_asked_for_again_by_itself():
         vote = asyncio.create_task(peers.prepare(N2, OPENING, _stages(StagePrepare(some_round()))))
         async with asyncio.timeout(20):
             await replication.begun.wait()
-            await asyncio.wait({vote}, timeout=2 * FIRST_MS / 1_000)
+            await asyncio.wait({vote}, timeout=1.5 * HALF_MS / 1_000)
             replication.gate.set()
             assert await vote == replication.vote
         assert replication.calls == [("prepare",)], "it joined the vote under way"
         await peers.close()
 
 
-def test_votes_are_not_called_slow_on_a_node_where_all_take_long():
+@pytest.mark.parametrize(
+    ("takes_ms", "slow", "answered_ms"),
+    [
+        ([250] * 9, 0, 250),
+        ([5] + [200] * 4 + [350] * 4, 0, 350),
+        ([5, 5, 5, 300], 1, 55),
+        ([100, 100, 100, 300], 1, 200),
+        ([5, 900, 900, 900], 3, HALF_MS),
+    ],
+    ids=["all take long", "one is quick", "one is slow", "one is slow on a busy node", "most hang"],
+)
+def test_a_vote_is_called_slow_only_beside_those_that_came_with_it(takes_ms, slow, answered_ms):
     class Busy(Choosy):
         async def prepare(self, opening, messages):
-            await asyncio.sleep(0.15)
+            await asyncio.sleep(takes_ms[int(opening.round_id[0])] / 1_000)
             return await super().prepare(opening, messages)
 
     async def story():
-        replication = Busy(node=N2)
-        votes = WholeRoundVotes(replication)
-
-        async def ask(rounds):
-            answer = await votes.answer(pb.PrepareWholeRequest(rounds=map(message, rounds)), Caller())
-            return [result_of(one) for one in answer.results]
-
-        assert await ask("123456789") == [None] * 9
+        request = pb.PrepareWholeRequest(rounds=[message(str(number)) for number in range(len(takes_ms))])
+        now_s = asyncio.get_running_loop().time
+        begun_s = now_s()
+        answer = await WholeRoundVotes(Busy(node=N2)).answer(request, Caller())
+        assert round(1_000 * (now_s() - begun_s)) == answered_ms
+        assert [result_of(one) for one in answer.results].count(None) == slow
         await asyncio.sleep(1)
-        assert await ask("cde") == [replication.vote] * 3
 
     run_virtual(story())
