@@ -1,8 +1,8 @@
 """Says whether a round goes to the other nodes now, or with those that come in the next moments.
 
-    a round that is alone     goes, unless such a wait is running
-    one that meets another    goes, and begins a wait for company (`base/company.py`)
-    those that come in it     go at its end, or when they are enough, which begins the next one
+    a round comes, and none have met of late    it goes
+    rounds have met                             it begins a wait for company (`base/company.py`), or joins one
+    the wait is over, or they are enough        all of them go
 
 A signed call costs as much as two small rounds do. Where work queues for the processor, a round that waits for others loses less than
 all of them gain. What is said of a round holds for all nodes: else its last vote would come a wait after its quorum.
@@ -11,6 +11,7 @@ all of them gain. What is said of a round holds for all nodes: else its last vot
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Callable
 from typing import Final
@@ -21,6 +22,9 @@ from meshnode.base.ids import RoundId
 TURNS: Final = 60
 """A third of those that a write takes on a busy node."""
 GATHER_MS_MAX: Final = 250
+MET_MS: Final = 500
+"""How long after rounds have met the next one expects company: those that went together are answered together, and their writers come
+back together."""
 ENOUGH: Final = 8
 """So many rounds end a wait: more would save little, and leave the other nodes idle meanwhile."""
 
@@ -37,18 +41,13 @@ class Gathering:
         self._held: set[RoundId] = set()
         self._timer: asyncio.TimerHandle | None = None
         """Ends the wait that is running."""
+        self._met_s = -math.inf
 
     def enter(self, round_id: RoundId) -> bool:
         """Note that a round wants a node's vote, until `leave`; whether it is held."""
         self._votes[round_id] += 1
         if self._votes[round_id] == 1:
-            if self._timer is not None:
-                self._held.add(round_id)
-                if len(self._held) == ENOUGH:
-                    self._timer.cancel()
-                    self._timer = asyncio.get_running_loop().call_later(0, self._end)
-            elif len(self._votes) > 1:
-                self._begin()
+            self._take(round_id)
         return round_id in self._held
 
     def leave(self, round_id: RoundId) -> None:
@@ -57,12 +56,20 @@ class Gathering:
         if not self._votes[round_id]:
             del self._votes[round_id]
 
-    def _begin(self) -> None:
-        if wait_ms := self._wait.begin_ms():
-            self._timer = asyncio.get_running_loop().call_later(wait_ms / 1_000, self._end)
+    def _take(self, round_id: RoundId) -> None:
+        loop = asyncio.get_running_loop()
+        if len(self._votes) > 1:
+            self._met_s = loop.time()
+        if self._timer is None:
+            wait_ms = self._wait.begin_ms() if loop.time() - self._met_s < MET_MS / 1_000 else 0
+            if not wait_ms:
+                return
+            self._timer = loop.call_later(wait_ms / 1_000, self._end)
+        self._held.add(round_id)
+        if len(self._held) == ENOUGH:
+            self._timer.cancel()
+            self._timer = loop.call_later(0, self._end)
 
     def _end(self) -> None:
-        held, self._held, self._timer = self._held, set(), None
-        if len(held) > 1:
-            self._begin()
+        self._held, self._timer = set(), None
         self._on_end()

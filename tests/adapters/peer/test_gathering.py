@@ -3,8 +3,10 @@
 import asyncio
 from collections import Counter
 
+import pytest
+
 from meshnode.base.ids import NodeId
-from meshnode.peer.gathering import ENOUGH, GATHER_MS_MAX, Gathering
+from meshnode.peer.gathering import ENOUGH, GATHER_MS_MAX, MET_MS, Gathering
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
@@ -84,6 +86,7 @@ async def crowded():
         loop.spend(0.004)
         await asyncio.sleep(0)
         gathering.leave("second")
+    await asyncio.sleep(GATHER_MS_MAX / 1_000 + 0.01)
     assert gathering.enter("third")
     gathering.leave("third")
     return gathering
@@ -94,6 +97,17 @@ def test_a_node_that_was_busy_a_while_ago_holds_no_round():
         gathering = await crowded()
         await asyncio.sleep(10)
         assert not any(gathering.enter(name) for name in ("one", "two", "three"))
+
+    run_virtual(story())
+
+
+@pytest.mark.parametrize(("after_ms", "is_held"), [(GATHER_MS_MAX + 10, True), (MET_MS + 10, False)])
+def test_a_round_that_is_alone_expects_company_only_just_after_others_have_met(after_ms, is_held):
+    async def story():
+        gathering = await crowded()
+        gathering.leave("first")
+        await asyncio.sleep(after_ms / 1_000)
+        assert gathering.enter("alone") is is_held
 
     run_virtual(story())
 
