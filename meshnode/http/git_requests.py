@@ -189,11 +189,12 @@ async def _stream(exchange: _Exchange, reply: TransportReply, target: Target, *,
     chunks = reply.body
     try:
         first = await anext(chunks, b"")
+        is_report = reply.outcome.is_over
+        if is_report:
+            first += b"".join([chunk async for chunk in chunks])
         if exchange.body is not None:
             exchange.body.forgo_continue()
-        await writer.start(_headers(reply, target))
-        if prefix or first:
-            await writer.write(prefix + first)
+        await writer.start(_headers(reply, target), prefix + first, is_all=is_report)
         async for chunk in chunks:
             await writer.write(chunk)
     finally:

@@ -64,13 +64,21 @@ class ReplyWriter:
         transport = self._request.transport
         return transport is None or transport.is_closing()
 
-    async def start(self, headers: Mapping[str, str]) -> None:
-        """Begin a streamed answer with status 200."""
-        self.response = web.StreamResponse(status=200, headers={**NO_CACHE, "Server": SERVER, **headers})
+    async def start(self, headers: Mapping[str, str], first: bytes, *, is_all: bool = False) -> None:
+        """Begin an answer with status 200. One that `is_all` and short goes with `finish`, in one piece. Raises as `write`."""
+        headers = {**NO_CACHE, "Server": SERVER, **headers}
+        is_one_piece = is_all and len(first) <= self._bounds.piece_bytes
+        self.response = (
+            web.Response(body=first, headers=headers) if is_one_piece else web.StreamResponse(headers=headers)
+        )
         if self._request.version < (1, 1):
             self.response.force_close()
         self.is_started = True
         await self.response.prepare(self._request)
+        if is_one_piece:
+            self.bytes_out += len(first)
+        else:
+            await self.write(first)
 
     async def write(self, chunk: bytes) -> None:
         """Send a chunk; returns when the reader has room for more.
@@ -88,7 +96,7 @@ class ReplyWriter:
             self.bytes_out += len(piece)
 
     async def finish(self) -> None:
-        """End a streamed answer; then read away what is left of the request, or close. Raises as `write`."""
+        """End an answer that was started; then read away what is left of the request, or close. Raises as `write`."""
         async with self._retry():
             await self.response.write_eof()
         if not is_read(self._request) and not await discard(self._request, self._bounds):

@@ -34,6 +34,24 @@ NO_CACHE = "no-cache, max-age=0, must-revalidate"
 # ---------------------------------------------------------------- answers
 
 
+@pytest.mark.parametrize(("size", "is_one_piece"), [(10, True), (HttpBounds().piece_bytes, False)])
+async def test_the_short_report_of_a_push_is_sent_in_one_piece(size: int, *, is_one_piece: bool) -> None:
+    async def report(body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        async for _ in body:
+            pass
+        transport.replies[-1].outcome.is_over = True
+        yield b"a" * size
+        yield b"0000"
+
+    transport = FakeTransport(script=report)
+    async with serving(transport) as server:
+        reply = await ask(server, post(PUSH, 0))
+    assert (reply.status, reply.body) == (200, b"a" * size + b"0000")
+    assert reply.headers["content-type"] == "application/x-git-receive-pack-result"
+    assert ("content-length" in reply.headers) is is_one_piece
+    assert transport.ends == ["end"]
+
+
 @pytest.mark.parametrize(
     ("version", "prefix"),
     [(0, b"001e# service=git-upload-pack\n0000"), (1, b"001e# service=git-upload-pack\n0000"), (2, b"")],
