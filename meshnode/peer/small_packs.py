@@ -135,13 +135,14 @@ class SmallPacks:
         Raises:
             PeerUnavailable: it never had them, so that another node may. OutcomeUnknown: it did not say what became of them.
         """
-        request = pb.SmallPacks(packs=messages).SerializeToString()
+        request = pb.SmallPacks(packs=messages, together=True).SerializeToString()
         reports: list[pb.SmallPackReport] = []
         try:
             stream = await self._peers.open_stream(node, METHOD, request, self._limits.push_ms_max, request_metadata())
             async with stream:
                 async for body in stream:
-                    reports.append(parse(pb.SmallPackReport, body))
+                    report = parse(pb.SmallPackReport, body)
+                    reports += [report, *report.following]
                     if len(reports) > len(messages):
                         break
         except CallFailed as failed:

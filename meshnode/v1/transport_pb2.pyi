@@ -9,10 +9,12 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SmallPacks(_message.Message):
-    __slots__ = ("packs",)
+    __slots__ = ("packs", "together")
     PACKS_FIELD_NUMBER: _ClassVar[int]
+    TOGETHER_FIELD_NUMBER: _ClassVar[int]
     packs: _containers.RepeatedCompositeFieldContainer[SmallPack]
-    def __init__(self, packs: _Optional[_Iterable[_Union[SmallPack, _Mapping]]] = ...) -> None: ...
+    together: bool
+    def __init__(self, packs: _Optional[_Iterable[_Union[SmallPack, _Mapping]]] = ..., together: _Optional[bool] = ...) -> None: ...
 
 class SmallPack(_message.Message):
     __slots__ = ("header", "data", "request_id")
@@ -25,20 +27,22 @@ class SmallPack(_message.Message):
     def __init__(self, header: _Optional[_Union[TransportHeader, _Mapping]] = ..., data: _Optional[bytes] = ..., request_id: _Optional[str] = ...) -> None: ...
 
 class SmallPackReport(_message.Message):
-    __slots__ = ("position", "data", "made", "code", "detail", "error")
+    __slots__ = ("position", "data", "made", "code", "detail", "error", "following")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     MADE_FIELD_NUMBER: _ClassVar[int]
     CODE_FIELD_NUMBER: _ClassVar[int]
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    FOLLOWING_FIELD_NUMBER: _ClassVar[int]
     position: _common_pb2.Position
     data: bytes
     made: _common_pb2.Position
     code: str
     detail: str
     error: bytes
-    def __init__(self, position: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., data: _Optional[bytes] = ..., made: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., code: _Optional[str] = ..., detail: _Optional[str] = ..., error: _Optional[bytes] = ...) -> None: ...
+    following: _containers.RepeatedCompositeFieldContainer[SmallPackReport]
+    def __init__(self, position: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., data: _Optional[bytes] = ..., made: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., code: _Optional[str] = ..., detail: _Optional[str] = ..., error: _Optional[bytes] = ..., following: _Optional[_Iterable[_Union[SmallPackReport, _Mapping]]] = ...) -> None: ...
 
 class TransportHeader(_message.Message):
     __slots__ = ("repository", "consistency", "protocol_version", "forwarded", "actor", "may_create", "since", "request_key")

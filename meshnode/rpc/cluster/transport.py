@@ -84,6 +84,9 @@ class TransportServicer:
         call.facts["packs"] = len(message.packs)
         reports = await asyncio.gather(*(self._receive_small(pack, call) for pack in message.packs))
         call.facts["generation"] = max(max(one.made.generation, one.position.generation) for one in reports)
+        if message.together and sum(report.ByteSize() for report in reports) <= CHUNK_BYTES_MAX:
+            reports[0].following.extend(reports[1:])
+            del reports[1:]
         for report in reports:
             yield report
 

@@ -11,8 +11,10 @@ import pytest
 from meshnode.base.errors import Fenced, MeshError, OutcomeUnknown, PeerUnavailable, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, RepositoryName
 from meshnode.peer.remote_transport import GrpcTransport
-from meshnode.peer.small_packs import CALLS_MAX
+from meshnode.peer.small_packs import CALLS_MAX, METHOD
 from meshnode.ports import PushOutcome, TransportReply, TransportRequest
+from meshnode.v1 import transport_pb2 as pb
+from meshnode.wire.transport import CHUNK_BYTES_MAX
 from tests.adapters.peer.test_remote_transport import REQUEST, remote_of
 from tests.unit.rpc.fakes import FakeTransport
 from tests.unit.wire.samples import KEY, N2
@@ -77,6 +79,25 @@ async def test_those_that_wait_go_together_and_each_has_its_own_report() -> None
         assert await other == (b"had elsewhere", 43)
         assert len(site.heard_of) <= CALLS_MAX + 2
     assert {request.actor for request in leader.requests} == {"user:ann"}
+
+
+@pytest.mark.parametrize(
+    ("is_together", "size", "messages"), [(False, 1, 3), (True, 1, 1), (True, CHUNK_BYTES_MAX // 2, 3)]
+)
+async def test_reports_share_a_message_where_the_caller_reads_that_and_they_are_short(
+    is_together, size, messages
+) -> None:
+    leader = Leader()
+    leader.may_answer.set()
+    sent = [b"%d" % number * size for number in range(3)]
+    async with remote_of(leader) as (remote, _):
+        small = remote._small
+        packs = [pb.SmallPack(header=small._header(REQUEST), data=data) for data in sent]
+        request = pb.SmallPacks(packs=packs, together=is_together).SerializeToString()
+        async with await small._peers.open_stream(N2, METHOD, request, 20_000, ()) as stream:
+            answers = [pb.SmallPackReport.FromString(body) async for body in stream]
+    assert len(answers) == messages
+    assert [one.data for first in answers for one in (first, *first.following)] == [b"had " + data for data in sent]
 
 
 async def test_what_is_refused_or_breaks_off_is_no_matter_to_the_others() -> None:
