@@ -10,6 +10,9 @@ times, and the large old packs are left alone.
 A large combination takes minutes, in which packs go on coming. They are combined beside it, as long as that is much less
 work: what is slow never keeps the packs from staying few.
 
+Between packs git looks for deltas anew for each clone. So when a flood of pushes is over, what it left beside the largest pack goes into
+that one, unless it is a small part.
+
 Source: the geometric repack of git-repack(1).
 """
 
@@ -25,6 +28,11 @@ BESIDE_FACTOR: Final = 4
 """A combination may begin beside another of the same replica that has so many times its bytes: it is over sooner."""
 GRAPH_OBJECTS: Final = 20_000
 """A history of some thousand commits. To tell how two of 60,000 are related git takes 0.4 s, and 0.02 s with a commit graph."""
+AT_REST_OBJECTS: Final = 10_000
+"""Objects beside the largest pack that cost each clone a sixth of a second."""
+AT_REST_FACTOR: Final = 16
+"""The largest pack of a replica at rest is written again for a sixteenth more, not for less."""
+AT_REST_BYTES_MAX: Final = 1 << 30
 URGENT_FACTOR: Final = 2
 """With this many times the packs from which on some are combined, a replica waits for no other one's turn."""
 
@@ -54,6 +62,18 @@ def plan_combination(packs: Sequence[PackFacts], packs_min: int) -> tuple[PackFa
         total -= loose[split - 1].objects
         split -= 1
     return tuple(loose[:split]) if split > 1 else ()
+
+
+def plan_at_rest(packs: Sequence[PackFacts]) -> tuple[PackFacts, ...]:
+    """All packs, where clones gain from having one that is not too much work; else none."""
+    loose = tuple(pack for pack in packs if not pack.is_kept)
+    largest = max((pack.objects for pack in loose), default=0)
+    others = sum(pack.objects for pack in loose) - largest
+    return (
+        loose
+        if others >= max(AT_REST_OBJECTS, largest // AT_REST_FACTOR) and size_of(loose) <= AT_REST_BYTES_MAX
+        else ()
+    )
 
 
 def may_run_beside(chosen: Sequence[PackFacts], running: Collection[int]) -> bool:

@@ -29,10 +29,11 @@ class Upkeep(Protocol):
         """The replica's own packs. Raises RepositoryNotFound, Corrupt."""
         ...
 
-    async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts]) -> UpkeepReport:
+    async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         """Make one pack of several, durably, and remove those whose every object is in it.
 
-        Packs stay while a check of the partition's objects is running; `note` says so.
+        Packs stay while a check of the partition's objects is running; `note` says so. Unless it `is_urgent`, the work stands back
+        where others want the processor.
 
         Raises:
             Corrupt: git could not read them, or the new pack lacks an object; nothing is removed then.

@@ -13,8 +13,8 @@ from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import CatalogCall
 from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
-from meshnode.core.upkeep import GRAPH_OBJECTS, PackFacts, size_of
-from meshnode.engine.replica.upkeeper import TURN_MS
+from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_OBJECTS, PackFacts, size_of
+from meshnode.engine.replica.upkeeper import AT_REST_MS, TURN_MS
 from meshnode.git.memory.store import MemoryReplicaStore
 from meshnode.ports import Trouble, UpkeepReport
 from tests.sim.memory_cluster import MemoryCluster
@@ -32,7 +32,7 @@ class Packs:
         self.there: dict[str, PackFacts] = {}
         for _ in range(count):
             self.add(1)
-        self.combined = self.graphs = 0
+        self.combined = self.graphs = self.urgent = 0
         self.took_ms = 1_000
         self.bytes_per_ms = 0
         """With it, large packs take longer."""
@@ -53,9 +53,10 @@ class Packs:
         self.looks += 1
         return list(self.there.values())
 
-    async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts]) -> UpkeepReport:
+    async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         assert key
         before = self.count
+        self.urgent += is_urgent
         self.running += 1
         await self.clock.sleep(self.took_ms + (size_of(packs) // self.bytes_per_ms if self.bytes_per_ms else 0))
         self.running -= 1
@@ -267,6 +268,34 @@ def test_replicas_take_turns_while_there_is_time_for_it() -> None:
             assert sum(one.running for one in packs.values()) <= 1
             await cluster.clock.sleep(50)
         assert min(one.combined for one in packs.values()) > 5
+        assert not any(one.urgent for one in packs.values())
+
+    play(story, count=0)
+
+
+def test_work_that_falls_behind_or_is_asked_for_does_not_stand_back() -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        packs["n1"].add(1)
+        packs["n1"].add(1)
+        await cluster.engine("n1").upkeeper.optimise(await key_of(cluster))
+        assert packs["n1"].urgent == 1
+        await push(cluster, packs, each_ms=10, for_ms=5_000)
+        assert packs["n2"].urgent
+
+    play(story, count=0)
+
+
+@pytest.mark.parametrize(("size", "is_one"), [(AT_REST_OBJECTS // 50, True), (3, False)])
+def test_what_a_flood_of_pushes_left_becomes_one_pack_when_it_is_over(size: int, *, is_one: bool) -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        for one in packs.values():
+            one.took_ms = 100
+            one.add(10 * AT_REST_OBJECTS)
+        await push(cluster, packs, each_ms=AT_REST_MS // 2, for_ms=50 * AT_REST_MS, size=size)
+        assert all("pack-000001" in one.there for one in packs.values()), "not while it lasts"
+        await cluster.clock.sleep(5 * AT_REST_MS)
+        assert [one.count == 1 for one in packs.values()] == [is_one] * 3
+        assert not cluster.engine("n1").upkeeper.site.supervisor.count("upkeep-at-rest")
 
     play(story, count=0)
 

@@ -2,6 +2,7 @@
 
     a pack comes in --counted--> `upkeep.packs_min` there: look --> something to combine? --> the repository's turn --> combine
     the first pack since the start, or one with everything there is: look, as nobody knows what is there
+    packs were combined, and then none came for a moment: look whether one is to be made of all
     every `upkeep.interval_ms`: look at replicas that packs came to since the last look, or where it led to nothing
     after a start, and once a day: look at all of them; what came before this node started was not counted
 
@@ -25,7 +26,15 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import UpkeepSettings
 from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
-from meshnode.core.upkeep import PackFacts, is_graph_due, is_urgent, may_run_beside, plan_combination, size_of
+from meshnode.core.upkeep import (
+    PackFacts,
+    is_graph_due,
+    is_urgent,
+    may_run_beside,
+    plan_at_rest,
+    plan_combination,
+    size_of,
+)
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.intervals import elapse, rest, rest_factor
 from meshnode.engine.ground.queued_semaphore import QueuedSemaphore
@@ -51,6 +60,8 @@ REST_FACTOR: Final = 20
 """Looks at all replicas, most of which have nothing to combine, take a twentieth of the time at most."""
 LOOKS: Final = 4
 """Times that a replica is looked at, at most, while `upkeep.packs_min` packs come: packs in progression stay as they are."""
+AT_REST_MS: Final = 2_000
+"""Time without a new pack after which a flood of them is taken to be over."""
 GRAPH_PACKS: Final = 240
 """Packs that are combined before the commit graph is written again: git reads what it does not hold from the objects."""
 
@@ -78,6 +89,8 @@ class Upkeeper:
     """What is being combined."""
     _since_graph: Counter[ReplicaKey] = field(default_factory=Counter, init=False)
     """Packs combined since the commit graph was written; `GRAPH_PACKS` where much came in few."""
+    _flooded: dict[ReplicaKey, bool] = field(default_factory=dict, init=False)
+    """Replicas whose rest is waited for, and whether a pack has come since that was asked last."""
 
     def __post_init__(self) -> None:
         self._heavy = QueuedSemaphore(
@@ -96,6 +109,8 @@ class Upkeeper:
         A node that starts often would never look otherwise, and go on without a commit graph.
         """
         self._new[key] += 1
+        if key in self._flooded:
+            self._flooded[key] = True
         if (is_everything or key not in self._seen) and self.settings.interval_ms:
             self._seen[key] = 0
             del self._new[key]
@@ -146,19 +161,32 @@ class Upkeeper:
             await self._keep_up(key)
             await rest(self.site.clock, factor, since_ms=since_ms)
 
-    async def _keep_up(self, key: ReplicaKey) -> None:
+    def _await_rest(self, key: ReplicaKey) -> None:
+        async def then_keep_up() -> None:
+            while self._flooded[key]:
+                self._flooded[key] = False
+                await self.site.clock.sleep(AT_REST_MS)
+            del self._flooded[key]
+            await self._keep_up(key, is_at_rest=True)
+
+        if key not in self._flooded:
+            self._flooded[key] = True
+            self.site.supervisor.spawn("upkeep-at-rest", then_keep_up())
+
+    async def _keep_up(self, key: ReplicaKey, *, is_at_rest: bool = False) -> None:
         """Combine what is due of one replica; where another replica has the turn, a moment later."""
         self._postponed.add(key)
         for pause_ms in TURN_RETRY_MS:
             try:
                 while True:
-                    report = await self._combine(key, self.settings.packs_min, may_hurry=True)
+                    report = await self._combine(key, self.settings.packs_min, may_hurry=True, is_at_rest=is_at_rest)
                     if self._since_graph[key] >= GRAPH_PACKS:
                         del self._since_graph[key]
                         async with self._heavy:  # of a long history it is as much work as a large combination
                             await self.upkeep.write_commit_graph(key)
                     if not report.removed:
                         break
+                    self._await_rest(key)
                 self._postponed.discard(key)
                 return
             except (Overloaded, ReplicaBehind) as error:  # the turn is taken, there is no room, or it is being repaired
@@ -182,8 +210,13 @@ class Upkeeper:
 
     # ------------------------------------------------------------ what
 
-    async def _combine(self, key: ReplicaKey, packs_min: int, *, may_hurry: bool) -> UpkeepReport:
-        """Combine once, beside what is being combined already. With many packs it `may_hurry`: do without the turn."""
+    async def _combine(
+        self, key: ReplicaKey, packs_min: int, *, may_hurry: bool, is_at_rest: bool = False
+    ) -> UpkeepReport:
+        """Combine once, beside what is being combined already.
+
+        What runs by itself `may_hurry` where packs are many: it does without the turn then, and else stands back for other work.
+        """
         if self.activity.is_damaged(key) or any(repair.key == key for repair in self.activity.repairs()):
             raise ReplicaBehind("this replica is being repaired", node=self.site.own)
         await self.replicas.ready(key)
@@ -193,17 +226,18 @@ class Upkeeper:
             self._since_graph[key] = GRAPH_PACKS
         running = self._busy.get(key, [])
         taken = {pack.name for chosen in running for pack in chosen}
-        chosen = plan_combination([pack for pack in packs if pack.name not in taken], packs_min)
+        free = [pack for pack in packs if pack.name not in taken]
+        chosen = (plan_at_rest(free) if is_at_rest else ()) or plan_combination(free, packs_min)
         if not chosen or not may_run_beside(chosen, [size_of(one) for one in running]):
             return UpkeepReport(packs_before=len(packs), packs_after=len(packs))
         self._busy.setdefault(key, []).append(chosen)
         try:
             async with self._light if size_of(chosen) <= LIGHT_BYTES else self._heavy:
                 if running or (may_hurry and is_urgent(len(packs), packs_min)):
-                    report = await self.upkeep.combine(key, chosen)
+                    report = await self.upkeep.combine(key, chosen, is_urgent=True)
                 else:
                     async with self._turn(key):
-                        report = await self.upkeep.combine(key, chosen)
+                        report = await self.upkeep.combine(key, chosen, is_urgent=not may_hurry)
         finally:
             self._busy[key].remove(chosen)
             if not self._busy[key]:

@@ -86,9 +86,9 @@ class MemoryUpkeep:
         del key
         return []
 
-    async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts]) -> UpkeepReport:
+    async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         """Nothing is there to be combined."""
-        del key
+        del key, is_urgent
         return UpkeepReport(packs_before=len(packs), packs_after=len(packs))
 
     async def write_commit_graph(self, key: ReplicaKey) -> None:

@@ -31,6 +31,7 @@ from typing import Final
 
 from meshnode.base.errors import DeadlineExceeded, MeshError, Overloaded
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.git.process.priority import standing_back
 from meshnode.git.process.running import GitProcess, OnStderr
 
 _CONFIG: Final = (
@@ -104,11 +105,12 @@ class GitCommands:
         deadline_ms: int = 60_000,
         stdout_bytes_max: int = 64 << 20,
         config: Sequence[str] = (),
+        niceness: int = 0,
     ) -> Completed:
         """Run `git <args>` to its end; a non-zero exit is an answer, not an error.
 
         `config` holds `key=value` strings; `environment` is added to the clean one (quarantines need GIT_* there).
-        The deadline includes the wait for a place.
+        The deadline includes the wait for a place. `niceness` (0 to 19): it stands back that far where it is heavy (`priority.py`).
 
         Raises:
             DeadlineExceeded: not finished within `deadline_ms`; the process group is killed.
@@ -127,11 +129,14 @@ class GitCommands:
             process.feed(stdin)
             chunks: list[bytes] = []
             size = 0
-            while chunk := await process.read():
-                size += len(chunk)
-                if size > stdout_bytes_max:
-                    raise Overloaded("git gave more output than expected", command=args[0], bytes_max=stdout_bytes_max)
-                chunks.append(chunk)
+            with standing_back(process, niceness):
+                while chunk := await process.read():
+                    size += len(chunk)
+                    if size > stdout_bytes_max:
+                        raise Overloaded(
+                            "git gave more output than expected", command=args[0], bytes_max=stdout_bytes_max
+                        )
+                    chunks.append(chunk)
             returncode = await process.wait()
             return Completed(returncode, b"".join(chunks), process.stderr_bytes)
 

@@ -45,6 +45,8 @@ is soon combined again.
 """
 DELTA_WINDOW: Final = 4
 """Objects that each one is tried against. Git's own ten take up to twice as long, for packs of source code that are 1 % smaller."""
+NICENESS: Final = 10
+"""Work that is not urgent gets a tenth of what a node gets where both want the processor, and all that is left over."""
 _INDEXES_AT_ONCE: Final = 64
 """Indexes that are open together while a new pack is held against them."""
 _MAGIC: Final = b"\377tOc\0\0\0\2"
@@ -68,7 +70,7 @@ class GitUpkeep:
             raise RepositoryNotFound("replica is not on this node", repository=key.repository)
         return await on_disk(_list_packs, self._replicas.layout.packs(key))
 
-    async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts]) -> UpkeepReport:
+    async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         """Make one pack of several."""
         state = await self._replicas.load(key)
         if state is None:
@@ -87,7 +89,8 @@ class GitUpkeep:
         self._places.add(place)
         try:
             await on_disk(durable.make_directory, place)
-            old = await self._combine(key, place, sorted(names), state.object_format, has_deltas=has_deltas)
+            made = await self._pack(key, place, sorted(names), has_deltas=has_deltas, is_urgent=is_urgent)
+            old = await self._put_in_place(key, place, made, sorted(names - {made}), state.object_format)
         finally:
             self._places.discard(place)
             async with self._replicas.lock(key):
@@ -95,12 +98,10 @@ class GitUpkeep:
         after = await on_disk(_list_packs, directory)
         return UpkeepReport(packs_before=len(before), packs_after=len(after), removed=len(old))
 
-    async def _combine(
-        self, key: ReplicaKey, place: Path, names: Sequence[str], object_format: str, *, has_deltas: bool
+    async def _put_in_place(
+        self, key: ReplicaKey, place: Path, made: str, old: Sequence[str], object_format: str
     ) -> list[str]:
-        """Make one pack of several, in `place`, and put it in theirs; those that are gone."""
-        made = await self._pack(key, place, names, has_deltas=has_deltas)
-        old = [name for name in names if name != made]
+        """Put the pack that was `made` in `place` in that of the `old` ones; those that are gone."""
         indexes = [self._replicas.layout.packs(key) / f"{name}.idx" for name in old]
         missing = await on_disk(first_missing, place / f"{made}.idx", indexes, HASH_BYTES[object_format])
         if missing:
@@ -110,17 +111,20 @@ class GitUpkeep:
             promised = {f"pack-{record.pack_id}" for record in journal}
             old = [name for name in old if name not in promised]
             await on_disk(exchange, place, made, old)
-            await self._replicas.release(
-                key
-            )  # or a start would bring the old ones back; before, they would be synced first
+            # Or a start would bring the old ones back; before, they would be synced first.
+            await self._replicas.release(key)
         return old
 
     async def write_commit_graph(self, key: ReplicaKey) -> None:
         """Write a new layer, or all of it where layers became many."""
-        await self._run(key, ["commit-graph", "write", "--reachable", "--split", "--no-progress"], b"", GRAPH_MS)
+        await self._run(
+            key, ["commit-graph", "write", "--reachable", "--split", "--no-progress"], b"", GRAPH_MS, NICENESS
+        )
         await on_disk(_touch, _graph_of(self._replicas.layout.objects(key)))
 
-    async def _pack(self, key: ReplicaKey, place: Path, names: Sequence[str], *, has_deltas: bool) -> str:
+    async def _pack(
+        self, key: ReplicaKey, place: Path, names: Sequence[str], *, has_deltas: bool, is_urgent: bool
+    ) -> str:
         """Every object of the packs, also those that others have too: what is proven is proven of one pack.
 
         Git sees these packs alone. It walks from their commits to learn the names of files, as far as it can read: through the
@@ -132,14 +136,16 @@ class GitUpkeep:
         objects = self._replicas.new_check(key)
         try:
             await on_disk(_link_packs, self._replicas.layout.packs(key), names, objects / "pack")
-            said = await self._run(key, args, stdin, COMBINE_MS, GIT_OBJECT_DIRECTORY=str(objects))
+            said = await self._run(
+                key, args, stdin, COMBINE_MS, 0 if is_urgent else NICENESS, GIT_OBJECT_DIRECTORY=str(objects)
+            )
         finally:
             self._replicas.end_workshop(objects)
             await on_disk(remove_tree, objects)
         return f"pack-{said.decode().strip()}"
 
     async def _run(
-        self, key: ReplicaKey, args: Sequence[str], stdin: bytes, deadline_ms: int, **environment: str
+        self, key: ReplicaKey, args: Sequence[str], stdin: bytes, deadline_ms: int, niceness: int, **environment: str
     ) -> bytes:
         git_dir = self._replicas.layout.repository(key)
         try:
@@ -151,6 +157,7 @@ class GitUpkeep:
                     environment={"GIT_NO_REPLACE_OBJECTS": "1", **environment},
                     deadline_ms=deadline_ms,
                     config=_CONFIG,
+                    niceness=niceness,
                 )
         except BaseException:  # killed, by its deadline or because nobody waits any more
             await on_disk(tidy_after_upkeep, git_dir)

@@ -5,7 +5,15 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshnode.core.upkeep import FACTOR, PackFacts, is_urgent, may_run_beside, plan_combination
+from meshnode.core.upkeep import (
+    AT_REST_BYTES_MAX,
+    FACTOR,
+    PackFacts,
+    is_urgent,
+    may_run_beside,
+    plan_at_rest,
+    plan_combination,
+)
 
 
 def packs(*sizes: int) -> list[PackFacts]:
@@ -20,6 +28,15 @@ def test_few_packs_are_left_alone() -> None:
     assert plan_combination(packs(1, 1, 1), 4) == ()
     assert plan_combination([], 2) == ()
     assert plan_combination(packs(5), 1) == ()
+
+
+def test_at_rest_all_become_one_where_much_lies_beside_the_largest_and_that_is_not_too_large() -> None:
+    assert sizes(plan_at_rest(packs(160_000, 6_000, 4_000))) == [160_000, 6_000, 4_000]
+    assert plan_at_rest(packs(20_000, 6_000, 3_999)) == ()
+    assert plan_at_rest(packs(1_000_000, 60_000)) == ()
+    assert plan_at_rest([]) == ()
+    assert plan_at_rest([*packs(50_000), PackFacts("kept", 50_000, is_kept=True)]) == ()
+    assert plan_at_rest([*packs(50_000), PackFacts("large", 50_000, size_bytes=AT_REST_BYTES_MAX + 1)]) == ()
 
 
 def test_small_packs_go_into_one_and_large_ones_stay() -> None:

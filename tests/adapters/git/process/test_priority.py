@@ -52,6 +52,11 @@ async def test_what_a_process_starts_stands_back_with_it() -> None:
         assert await process.read() == b"10\n"
 
 
+async def test_a_command_that_is_run_to_its_end_stands_back_where_it_takes_long() -> None:
+    until_it_does = shell('until [ "$(nice)" = 13 ]; do :; done; nice')
+    assert (await GitCommands().run(until_it_does, git_dir=None, niceness=13)).stdout == b"13\n"
+
+
 async def test_heavy_diff_stands_back_and_its_process_does_not_stay(tmp_path: Path) -> None:
     async with opened(tmp_path) as disk:
         heavy = asyncio.create_task(counted(disk, heavy_content(1), heavy_content(2)))
