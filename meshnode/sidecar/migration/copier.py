@@ -31,6 +31,7 @@ EDITS_MAX: Final = 50_000
 """References of one push."""
 REPORT_BYTES_MAX: Final = 256 << 20
 _PAGE: Final = 50_000
+_MESSAGE_BYTES: Final = 512 << 10
 
 Pace = Callable[[int], Awaitable[None]]
 """Waits until so many more bytes may go."""
@@ -45,8 +46,10 @@ class Copier:
         self._objects = objects
         self._pace = pace
 
-    async def create(self, move: Move, view: View, content: Content, lender: RepositoryName | None) -> str:
-        """Create the repository with what it has now; its id. `lender`: a repository of the cluster to share objects with.
+    async def create(
+        self, move: Move, view: View, content: Content, lender: RepositoryName | None
+    ) -> common_pb2.Repository:
+        """Create the repository with what it has now. `lender`: a repository of the cluster to share objects with.
 
         Raises:
             RepositoryExists: the name is taken there. MeshError: as `RepositoryService.CreateFromBundle`.
@@ -57,11 +60,11 @@ class Copier:
             forked = await api.fork(
                 repository_pb2.ForkRequest(source_name=lender, name=move.name, request_key=move.request_key)
             )
-            return forked.repository.id
+            return forked.repository
         if content.objects:
             header = repository_pb2.ImportHeader(name=move.name, default_branch=branch, request_key=move.request_key)
             made = await api.create_from_bundle(self._bundle(header, view, content))
-            return made.repository.id
+            return made.repository
         request = repository_pb2.CreateRequest(
             name=move.name,
             object_format=object_format_number(view.object_format),
@@ -69,7 +72,7 @@ class Copier:
             default_branch_chosen=bool(branch),
             request_key=move.request_key,
         )
-        return (await api.create(request)).repository.id
+        return (await api.create(request)).repository
 
     async def has_copy(self, move: Move) -> bool:
         """Whether the cluster has the copy that was made, under the repository's name: it may have been deleted since."""
@@ -126,10 +129,15 @@ class Copier:
         yield repository_pb2.CreateFromBundleRequest(header=header)
         references = sorted(content.objects.items())
         async with aclosing(self._contents.bundle(view.key, references, (), view.object_format)) as chunks:
+            waiting = bytearray()  # a message costs both ends about the same, however short it is
             async for chunk in chunks:
                 await self._pace(len(chunk))
-                for start in range(0, len(chunk), CHUNK_BYTES_MAX):
-                    yield repository_pb2.CreateFromBundleRequest(data=chunk[start : start + CHUNK_BYTES_MAX])
+                waiting += chunk
+                while len(waiting) >= _MESSAGE_BYTES:
+                    yield repository_pb2.CreateFromBundleRequest(data=bytes(waiting[:CHUNK_BYTES_MAX]))
+                    del waiting[:CHUNK_BYTES_MAX]
+            if waiting:
+                yield repository_pb2.CreateFromBundleRequest(data=bytes(waiting))
 
     async def _push(
         self, name: RepositoryName, view: View, edits: tuple[RefEdit, ...], there: Mapping[RefName, RefValue]

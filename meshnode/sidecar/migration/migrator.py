@@ -11,12 +11,13 @@ reason, and keeps no other from moving.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import (
     CatalogUnavailable,
     DeadlineExceeded,
@@ -33,7 +34,8 @@ from meshnode.base.errors import (
     ReplicaBehind,
     RepositoryExists,
 )
-from meshnode.base.ids import RefName, RefValue, RepositoryName
+from meshnode.base.ids import RepositoryName
+from meshnode.core.refs import digest_of
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
@@ -241,17 +243,20 @@ class Migrator:
             return
         if move.repository_id and not await self._copier.has_copy(move):  # what has the name there is somebody else's
             move = replace(move, repository_id="", request_key=self._entropy.new_id())
-        copied = None if move.repository_id else await self._copy(move, place)
+        copied = "" if move.repository_id else await self._copy(move, place)
         view = await self._views.open(place.path)
         for _ in range(CATCH_UP_MAX):
             content = content_of(await read_references(self._commands, view))
-            if content.refs == copied or await self._copier.bring(move.name, view, content) <= LITTLE:
+            if await in_background(len(content.refs), digest_of, content.refs) == copied:
                 break
-        moved = await self._switch.there(self.table.moves[move.name], view, wait_ms=wait_ms)
+            copied = ""
+            if await self._copier.bring(move.name, view, content) <= LITTLE:
+                break
+        moved = await self._switch.there(self.table.moves[move.name], view, wait_ms=wait_ms, copied=copied)
         _LOG.info("repository_moved", repository=move.name, held_ms=moved.held_ms)
 
-    async def _copy(self, move: Move, place: Place) -> Mapping[RefName, RefValue] | None:
-        """Create it in the cluster; the references that it has there, None where these are a lender's."""
+    async def _copy(self, move: Move, place: Place) -> str:
+        """Create it in the cluster; the digest of the references that it has there."""
         survey = await Surveyor(self._views, self._commands).look(place, are_objects_read=True)
         notes = tuple(note.text for note in survey.notes if not note.is_obstacle)
         move = replace(move, state=State.COPYING, size_bytes=survey.size_bytes, notes=notes)
@@ -263,13 +268,13 @@ class Migrator:
         lender = self.table.moves.get(RepositoryName(move.lender))
         source = lender.name if lender is not None and await self._copier.has_copy(lender) else None
         try:
-            repository_id = await self._copier.create(move, view, content, source)
+            made = await self._copier.create(move, view, content, source)
         except RepositoryExists as error:
             raise RepositoryExists("the cluster has another repository of that name; rename one of them") from error
-        move = replace(move, repository_id=repository_id)
+        move = replace(move, repository_id=made.id)
         await self.table.put(move)
         self._changed.set()  # who borrows from it may begin
-        return content.refs if source is None else None
+        return made.refs_digest
 
 
 def _lenders(places: Sequence[Place]) -> dict[str, str]:

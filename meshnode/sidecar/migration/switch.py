@@ -70,8 +70,11 @@ class Switch:
         self._objects = objects
         self._clock = clock
 
-    async def there(self, move: Move, view: View, *, wait_ms: int = PUSH_WAIT_MS) -> Move:
+    async def there(self, move: Move, view: View, *, wait_ms: int = PUSH_WAIT_MS, copied: str = "") -> Move:
         """Switch a repository whose copy is nearly up to date; a push that is running may take `wait_ms` to end.
+
+        `copied`: the digest that the cluster has just told of a new copy. Where the references are still those, it is not asked again:
+        what somebody has written there since is a write after the switch.
 
         Raises:
             Overloaded: somebody writes just now; try again. RefConflict: the copy differs, which another copy may mend.
@@ -89,7 +92,7 @@ class Switch:
                 if HEAD not in wanted:  # where it leads to no branch, the copy has one of its own
                     wanted = {**wanted, HEAD: (await self._copier.references(move.name))[HEAD]}
                 digest = digest_of(wanted)
-                if await self._copier.digest(move.name) != digest:
+                if digest != copied and await self._copier.digest(move.name) != digest:
                     await self._copier.bring(move.name, view, content)
                     if await self._copier.digest(move.name) != digest:
                         raise RefConflict("the copy's references differ", refs=await self._difference(move, wanted))

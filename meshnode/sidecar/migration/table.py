@@ -11,6 +11,7 @@ to the cluster.
 
 from __future__ import annotations
 
+import dataclasses
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, field
@@ -75,6 +76,9 @@ class Move:
     """What was left out, and what else is worth knowing."""
     modes: Mapping[str, int] = field(default_factory=dict)
     """Permissions to be given back to the folders of its references."""
+
+
+_FIELDS: Final = dataclasses.fields(Move)
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -152,10 +156,9 @@ class MoveTable:
 
 
 def _encode(move: Move) -> bytes:
-    raw: dict[str, Any] = {"v": LEVEL_FIRST, **asdict(move), "state": move.state.value}
-    return encode_json(
-        {**raw, "notes": list(move.notes), "modes": [f"{mode:o} {name}" for name, mode in move.modes.items()]}
-    )
+    raw: dict[str, Any] = {one.name: getattr(move, one.name) for one in _FIELDS}
+    modes = [f"{mode:o} {name}" for name, mode in move.modes.items()]
+    return encode_json({"v": LEVEL_FIRST, **raw, "state": move.state.value, "notes": list(move.notes), "modes": modes})
 
 
 def _parse_move(fields: Fields) -> Move:
