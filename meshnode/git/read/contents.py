@@ -68,7 +68,7 @@ class GitContents:
         It names `needed` as what its reader must have; None: all that are known. Stock git takes nothing but commits there.
         """
         needed = known if needed is None else needed
-        yield await in_background(len(references), _bundle_header, references, needed, object_format)
+        yield await in_background(len(references), bundle_header, references, needed, object_format)
         pack = await on_disk(open_lone_pack, self._queries.path(key)) if is_everything and not known else None
         if pack is not None:
             async with aclosing(read_pack(pack, object_format)) as whole:
@@ -148,9 +148,10 @@ def _literal(paths: Sequence[TreePath]) -> list[str]:
     return [f":(top,literal){os.fsdecode(path)}" for path in paths]
 
 
-def _bundle_header(
+def bundle_header(
     references: Sequence[tuple[RefName, ObjectId]], needed: Collection[ObjectId], object_format: str
 ) -> bytes:
+    """What stands before the pack in a bundle."""
     lines = ["# v3 git bundle\n@object-format=sha256\n" if object_format == "sha256" else "# v2 git bundle\n"]
     lines += [f"-{oid} \n" for oid in needed]
     lines += [f"{oid} {name}\n" for name, oid in references]

@@ -16,13 +16,15 @@ from meshnode.base.errors import InvalidRequest, RefConflict, RepositoryNotFound
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, RepositoryName, symbolic, zero_oid
 from meshnode.core.default_branch import BRANCHES
 from meshnode.core.refs import RefEdit, edits_between
+from meshnode.git.disk.files import on_disk
 from meshnode.git.process.pktline import Marker, PacketReader, format_packet
-from meshnode.git.read.contents import GitContents
+from meshnode.git.read.contents import GitContents, bundle_header
 from meshnode.ports import Objects, TransportRequest
 from meshnode.sidecar.cluster import Cluster
 from meshnode.sidecar.foreign.view import View
 from meshnode.sidecar.migration.survey import Content
 from meshnode.sidecar.migration.table import Move
+from meshnode.sidecar.migration.tiny_pack import pack_if_tiny
 from meshnode.v1 import common_pb2, ref_pb2, repository_pb2
 from meshnode.wire.reads import object_format_number
 from meshnode.wire.transport import CHUNK_BYTES_MAX
@@ -127,8 +129,7 @@ class Copier:
         self, header: repository_pb2.ImportHeader, view: View, content: Content
     ) -> AsyncIterator[repository_pb2.CreateFromBundleRequest]:
         yield repository_pb2.CreateFromBundleRequest(header=header)
-        references = sorted(content.objects.items())
-        async with aclosing(self._contents.bundle(view.key, references, (), view.object_format)) as chunks:
+        async with aclosing(self._pack_all(view, content)) as chunks:
             waiting = bytearray()  # a message costs both ends about the same, however short it is
             async for chunk in chunks:
                 await self._pace(len(chunk))
@@ -138,6 +139,17 @@ class Copier:
                     del waiting[:CHUNK_BYTES_MAX]
             if waiting:
                 yield repository_pb2.CreateFromBundleRequest(data=bytes(waiting))
+
+    async def _pack_all(self, view: View, content: Content) -> AsyncGenerator[bytes, None]:
+        objects = content.objects
+        references = sorted(objects.items())
+        tiny = await on_disk(pack_if_tiny, view.git_dir / "objects", view.object_format, objects.values())
+        if tiny is not None:
+            yield bundle_header(references, (), view.object_format) + tiny
+            return
+        async with aclosing(self._contents.bundle(view.key, references, (), view.object_format)) as chunks:
+            async for chunk in chunks:
+                yield chunk
 
     async def _push(
         self, name: RepositoryName, view: View, edits: tuple[RefEdit, ...], there: Mapping[RefName, RefValue]
