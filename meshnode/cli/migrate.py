@@ -83,7 +83,11 @@ def plan(places: Places, *, rate_mb: int, is_json: bool) -> None:
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @click.option("--all", "is_all", is_flag=True, help="Every repository that the sidecar serves.")
 @click.option(
-    "--at-once", type=click.IntRange(1, 64), default=4, show_default=True, help="Repositories copied at once."
+    "--at-once",
+    type=click.IntRange(1, 64),
+    default=4,
+    show_default=True,
+    help="Repositories copied at once; ten of up to 1 MiB count as one.",
 )
 @click.option(
     "--rate", "rate_mb", type=click.IntRange(1, 100_000), help="MB a second for all copies.  [default: no bound]"

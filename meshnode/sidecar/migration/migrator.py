@@ -11,6 +11,7 @@ reason, and keeps no other from moving.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 from itertools import islice
@@ -56,6 +57,9 @@ _LOG: Final = logger("meshnode.migration")
 
 LITTLE: Final = 50
 """References that are brought at the switch itself; more of them are brought before, while pushes go on."""
+SMALL_BYTES_MAX: Final = 1 << 20
+SMALL_PER_PLACE: Final = 10
+"""Small repositories that count as one of those that are copied at once: the cluster writes what comes together with much less work."""
 CATCH_UP_MAX: Final = 10
 AGAIN_MS: Final = (100, 200, 500, 1_000, 2_000, 5_000)
 """Waits before what failed for the moment is tried again; the last one goes on."""
@@ -97,6 +101,8 @@ class Migrator:
         self._clock = clock
         self._entropy = entropy
         self._running: set[RepositoryName] = set()
+        self._small: set[RepositoryName] = set()
+        """Those of `_running` that have turned out to be small."""
         self._changed = asyncio.Event()
 
     async def start(self) -> None:
@@ -173,6 +179,7 @@ class Migrator:
 
     async def _run_forever(self) -> None:
         self._running.clear()
+        self._small.clear()
         while True:
             self._changed.clear()
             for move in self._next():
@@ -183,7 +190,7 @@ class Migrator:
     def _next(self) -> Sequence[Move]:
         """What may begin now."""
         control = self.table.control
-        room = control.at_once - len(self._running)
+        room = control.at_once - len(self._running - self._small) - math.ceil(len(self._small) / SMALL_PER_PLACE)
         waiting = (
             move
             for move in self.table.under_way.values()
@@ -213,6 +220,7 @@ class Migrator:
                 await self._clock.sleep(AGAIN_MS[-1])
         finally:
             self._running.discard(move.name)
+            self._small.discard(move.name)
             self._changed.set()
 
     async def _persist(self, move: Move) -> None:
@@ -258,6 +266,9 @@ class Migrator:
     async def _copy(self, move: Move, place: Place) -> str:
         """Create it in the cluster; the digest of the references that it has there."""
         survey = await Surveyor(self._views, self._commands).look(place, are_objects_read=True)
+        if survey.size_bytes <= SMALL_BYTES_MAX and not survey.borrows_from:
+            self._small.add(move.name)
+            self._changed.set()
         notes = tuple(note.text for note in survey.notes if not note.is_obstacle)
         move = replace(move, state=State.COPYING, size_bytes=survey.size_bytes, notes=notes)
         await self.table.put(move)

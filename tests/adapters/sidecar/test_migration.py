@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import shutil
 from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -15,6 +16,7 @@ from meshnode.catalog.memory import MemoryCatalog
 from meshnode.engine.ground.system import SystemClock
 from meshnode.sidecar.foreign.hold import folder_modes, is_held, take_hold
 from meshnode.sidecar.migration.gate import WriteGate
+from meshnode.sidecar.migration.migrator import SMALL_BYTES_MAX, SMALL_PER_PLACE
 from meshnode.sidecar.migration.table import Move, MoveTable, State
 from meshnode.sidecar.switchboard import Switchboard
 from meshnode.v1 import migration_pb2, operation_pb2, ref_pb2, repository_pb2
@@ -253,6 +255,25 @@ async def test_while_the_cluster_is_away_people_go_on_in_the_old_place(tmp_path)
         await sidecar.git("push", "--quiet", "origin", "main", cwd=tmp_path / "c")
         assert not is_held(bare)
         assert await sidecar.commit("team/app", "main") == git("rev-parse", "main", cwd=bare)
+
+
+@pytest.mark.parametrize(
+    ("at_once", "size", "begun"), [(1, 0, 1), (2, 0, SMALL_PER_PLACE + 1), (2, SMALL_BYTES_MAX, 2)]
+)
+async def test_ten_small_repositories_count_as_one_of_those_that_move_at_once(tmp_path, at_once, size, begun):
+    first = make_bare(tmp_path / "repos" / "team" / "first.git")
+    (first / "description").write_bytes(bytes(size))
+    for number in range(SMALL_PER_PLACE + 3):
+        shutil.copytree(first, first.with_name(f"r{number}.git"))
+    async with running_cluster(tmp_path / "n1") as access:
+        pass  # so none gets to its end
+    async with running_sidecar(tmp_path / "repos", tmp_path / "data", cluster=access) as sidecar:
+        await sidecar.api.migration.start_migration(migration_pb2.StartMigrationRequest(at_once=at_once))
+        moves = sidecar.parts.table.moves.values()
+        async with asyncio.timeout(WAIT_S):
+            while sum(bool(move.reason) for move in moves) < begun:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        assert sum(move.state is not State.QUEUED for move in moves) == begun
 
 
 async def test_a_write_by_the_api_waits_for_an_undo_and_does_nothing_in_the_place_that_was_left():
