@@ -27,7 +27,8 @@ class ProgressTracker:
     def __init__(self, own: NodeId, clock: Clock) -> None:
         self._own = own
         self._clock = clock
-        self._began_ms = clock.monotonic_ms()
+        self._began_ms: int | None = None
+        """Since when this planner has seen something move."""
         self._since: dict[PartitionId, int] = {}
         self._moves: dict[PartitionId, PartitionProgress] = {}
         self._left: dict[PartitionId, int] = {}
@@ -39,13 +40,13 @@ class ProgressTracker:
         self._reported_ms = 0
 
     def note_nothing(self) -> None:
-        """Nothing moves."""
+        """Nothing moves, or another node plans."""
         self._moves.clear()
         self._since.clear()
         self._left.clear()
         self._waiting = self._waiting_bytes = 0
         self._done_bytes = 0
-        self._began_ms = self._clock.monotonic_ms()
+        self._began_ms = None
 
     def note_paused(self, waiting: int) -> None:
         """Everything waits for an operator."""
@@ -57,10 +58,10 @@ class ProgressTracker:
         for number in [number for number in self._left if number not in moving]:
             self._end(number)
 
-    def note_waiting(self, sizes: Sequence[int]) -> None:
-        """Partitions of these sizes have to wait for their turn."""
-        self._waiting = len(sizes)
-        self._waiting_bytes = sum(sizes) + len(sizes) * PARTITION_BYTES
+    def note_waiting(self, waiting: Sequence[tuple[int, int]]) -> None:
+        """Partitions have to wait for their turn: the bytes and the repositories of each."""
+        self._waiting = len(waiting)
+        self._waiting_bytes = sum(_work(size_bytes, records) for size_bytes, records in waiting)
 
     def note_blocked(self, blocked: Mapping[PartitionId, str]) -> None:
         """Take note of the partitions whose moves cannot be planned, and why."""
@@ -74,10 +75,12 @@ class ProgressTracker:
         if step is None:
             self._end(number)
             return
+        if self._began_ms is None:
+            self._began_ms = self._clock.monotonic_ms()
         records = surveyed.tally.records
         is_begun = not isinstance(step, Join | ListEverywhere)
         left = _left(step) if is_begun else records
-        work = PARTITION_BYTES + size_bytes + records * RECORD_BYTES
+        work = _work(size_bytes, records)
         if is_begun:
             work = work * left // max(1, records)
         self._done_bytes += max(0, self._left.get(number, work) - work)
@@ -122,10 +125,14 @@ class ProgressTracker:
 
     def _left_ms(self, now_ms: int) -> int:
         """Estimate the time to the end of all moves, at the pace so far; -1 where nothing can be told yet."""
-        if not self._done_bytes:
+        if not self._done_bytes or self._began_ms is None:
             return -1
         left = sum(self._left.values()) + self._waiting_bytes
         return left * max(1, now_ms - self._began_ms) // self._done_bytes
+
+
+def _work(size_bytes: int, records: int) -> int:
+    return PARTITION_BYTES + size_bytes + records * RECORD_BYTES
 
 
 def _left(step: Step | None) -> int:

@@ -125,6 +125,7 @@ class Mover:
             try:
                 if not await self._hold():
                     self._idle_at = -1
+                    self.progress.note_nothing()
                     self.progress.note_untold()  # another node reports meanwhile
                     continue
                 await self.catalog_gc.run_if_due()
@@ -303,7 +304,7 @@ class Mover:
             active = [one.at.partition.partition for one, is_taken in zip(looked_at, done, strict=True) if is_taken]
             if not active:
                 break
-        self.progress.note_waiting([sizes.get(number, 0) for number in waiting])
+        self.progress.note_waiting([(sizes.get(number, 0), self.records.count(number)) for number in waiting])
         return taken
 
     async def _take(self, surveyed: Surveyed, step: Step | None, away: Collection[NodeId]) -> bool:

@@ -32,7 +32,7 @@ def test_progress_tells_what_is_left_and_how_long_at_the_pace_so_far() -> None:
         tracker = ProgressTracker(N1, clock)
         tracker.note_nothing()
         tracker.note_move(looked_at(), Join(N4), 9 * MIB)
-        tracker.note_waiting([9 * MIB])
+        tracker.note_waiting([(9 * MIB, 10)])
         first = tracker.report()
         assert first is not None
         assert (first.planner, first.left_ms, first.waiting) == (N1, -1, 1)
@@ -67,13 +67,32 @@ def test_a_partition_that_arrived_is_told_no_more_and_an_empty_one_takes_its_tim
         tracker.note_nothing()
         tracker.note_move(looked_at(records=0), Join(N4), 0)
         tracker.note_move(looked_at(records=0), Swap(N4, N3), 0)
-        tracker.note_waiting([0] * 10)
+        tracker.note_waiting([(0, 0)] * 10)
         await clock.sleep(1_000)
         tracker.note_moving(())
         report = tracker.report()
         assert report is not None
         assert report.moves == ()
         assert report.left_ms == 10_000
+
+    run_virtual(story())
+
+
+def test_time_left_goes_by_the_repositories_that_wait_and_not_by_the_rest_before() -> None:
+    """An hour after its start a planner said four days of what took fifty minutes."""
+
+    async def story() -> None:
+        clock = VirtualClock()
+        tracker = ProgressTracker(N1, clock)
+        tracker.note_nothing()
+        await clock.sleep(3_600_000)
+        tracker.note_move(looked_at(records=400), Join(N4), 0)
+        tracker.note_waiting([(0, 400)] * 255)
+        await clock.sleep(12_000)
+        tracker.note_moving(())
+        report = tracker.report()
+        assert report is not None
+        assert report.left_ms == 255 * 12_000
 
     run_virtual(story())
 
