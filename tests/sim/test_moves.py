@@ -240,6 +240,27 @@ def test_a_step_is_refused_where_the_node_lost_its_lease_behind_the_planners_bac
     play(story)
 
 
+def test_a_planner_keeps_its_lease_during_a_step_that_takes_longer_than_that() -> None:
+    async def story(cluster: MemoryCluster, watcher: Watcher, clients: Clients) -> None:
+        del watcher
+        await clients.stop()
+        holders = []
+
+        async def hook(call: CatalogCall) -> None:
+            if call.moment is Moment.BEFORE and any(write.key.startswith(keys.RECORDS) for write in call.writes):
+                await cluster.clock.sleep(2 * mover.lease.lease_ms)
+                holders.extend(await cluster.catalog.get([keys.MOVE_PLANNER]))
+
+        await order(cluster, PARTITION, "n1", "n2", "n4")
+        mover = planner(cluster, "n1", hook)
+        assert await mover.lease.hold()
+        await mover.run_once()
+        assert holders
+        assert None not in holders
+
+    play(story)
+
+
 async def is_filled(cluster: MemoryCluster, clients: Clients, node: NodeId) -> bool:
     """Whether no record lists a joining node any more."""
     return all([node not in (await cluster.record(name)).inconsistent for name in clients.names])

@@ -39,6 +39,11 @@ class DutyLease:
         self._lease = lease
         return True
 
+    async def renew(self) -> None:
+        """Keep the lease where this node has one; that it is lost, `hold` tells. Raises CatalogUnavailable."""
+        if self._lease:
+            await self.catalog.keep_lease(self._lease)
+
     async def release(self) -> None:
         """Let another node have it at once. Raises CatalogUnavailable."""
         lease, self._lease = self._lease, 0

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
+from contextlib import suppress
 from dataclasses import field
 from typing import Any, Final
 
@@ -152,6 +153,13 @@ class Mover:
             return True
         return await self._hold()
 
+    async def _renew_forever(self) -> None:
+        """Keep the lease during a single look or step: over some thousand records that takes longer than a lease."""
+        while True:
+            await self.site.clock.sleep(self.lease.lease_ms // 3)
+            with suppress(MeshError):
+                await self.lease.renew()
+
     async def run_once(self) -> int:
         """Plan what must move and take every move one step further; how many steps took effect."""
         version = self.membership.version
@@ -171,7 +179,11 @@ class Mover:
         elif now.control.is_paused:
             self.progress.note_paused(len(moving))
         else:
-            taken = await self._advance(now, moving)
+            renewing = self.site.supervisor.spawn("mover-lease", self._renew_forever())
+            try:
+                taken = await self._advance(now, moving)
+            finally:
+                renewing.cancel()
         await self._report()
         return taken
 
