@@ -34,7 +34,7 @@ from meshnode.wire.transport import SMALL_PACKS_MAX
 METHOD: Final = "/mesh.v1.TransportService/ReceiveSmallPacks"
 CALLS_MAX: Final = 2
 """Most calls under way for one repository: while one is being written, the next one gathers."""
-TURNS: Final = 60
+TURNS: Final = 25
 GATHER_MS_MAX: Final = 60
 """How long pushes that have met wait for more (`base/company.py`)."""
 BYTES_MAX: Final = 2 << 20

@@ -41,7 +41,7 @@ WRITES_MAX: Final = 128
 """Most writes in one round; `core.round.SHARES_MAX` is what an id can number."""
 ROUND_BYTES_MAX: Final = 8 << 20
 """Most bytes that one round brings."""
-TURNS: Final = 60
+TURNS: Final = 25
 GATHER_MS_MAX: Final = 60
 """How long writes that have met wait for more (`base/company.py`): those that the last round answered are on their way back."""
 WAITING_MAX: Final = 1_000
