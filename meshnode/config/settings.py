@@ -228,7 +228,8 @@ class UpkeepSettings:
     """Time from one look at the packs of replicas that got some to the next; 0 means only on demand. Five minutes: a look costs a
     directory listing and 1 KiB a pack."""
     packs_min: int = 24
-    """Packs of one replica from which on some are combined. Each costs every lookup of an object a search."""
+    """Packs of one replica from which on some are combined; twice as many while a node takes part in 20 writes a second. Each
+    costs every lookup of an object a search."""
     slots: int = 1
     """Replicas worked on at once."""
 

@@ -14,7 +14,8 @@ from meshnode.catalog.memory import CatalogCall
 from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_OBJECTS, PackFacts, size_of
-from meshnode.engine.replica.upkeeper import AT_REST_MS, TURN_MS
+from meshnode.engine.ground.activity import BUSY_WRITES
+from meshnode.engine.replica.upkeeper import AT_REST_MS, BUSY_FACTOR, TURN_MS
 from meshnode.git.memory.store import MemoryReplicaStore
 from meshnode.ports import Trouble, UpkeepReport
 from tests.sim.memory_cluster import MemoryCluster
@@ -269,6 +270,21 @@ def test_replicas_take_turns_while_there_is_time_for_it() -> None:
             await cluster.clock.sleep(50)
         assert min(one.combined for one in packs.values()) > 5
         assert not any(one.urgent for one in packs.values())
+
+    play(story, count=0)
+
+
+@pytest.mark.parametrize(("is_busy", "times"), [(False, 1), (True, BUSY_FACTOR)])
+def test_a_node_that_is_busy_with_writes_lets_more_packs_come(times: int, *, is_busy: bool) -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper, key = cluster.engine("n1").upkeeper, await key_of(cluster)
+        while not packs["n1"].running:
+            for _ in range(BUSY_WRITES * is_busy):
+                upkeeper.activity.note_write()
+            packs["n1"].add(3)
+            upkeeper.note_pack(key)
+            await cluster.clock.sleep(100)
+        assert packs["n1"].count == times * upkeeper.settings.packs_min
 
     play(story, count=0)
 

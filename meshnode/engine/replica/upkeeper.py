@@ -60,6 +60,8 @@ REST_FACTOR: Final = 20
 """Looks at all replicas, most of which have nothing to combine, take a twentieth of the time at most."""
 LOOKS: Final = 4
 """Times that a replica is looked at, at most, while `upkeep.packs_min` packs come: packs in progression stay as they are."""
+BUSY_FACTOR: Final = 2
+"""A node that is busy with writes lets so many times the packs come: most of what a small combination costs is the same for any number."""
 AT_REST_MS: Final = 2_000
 """Time without a new pack after which a flood of them is taken to be over."""
 GRAPH_PACKS: Final = 240
@@ -116,7 +118,7 @@ class Upkeeper:
             del self._new[key]
             self.site.supervisor.spawn("upkeep-first", self._keep_up(key))
             return
-        packs, packs_min = self._seen[key] + self._new[key], self.settings.packs_min
+        packs, packs_min = self._seen[key] + self._new[key], self._packs_min()
         if packs < packs_min or self._new[key] < packs_min // LOOKS or not self.settings.interval_ms:
             return
         if key not in self._waiting or is_urgent(packs, packs_min):
@@ -131,6 +133,9 @@ class Upkeeper:
         return report
 
     # ------------------------------------------------------------ when
+
+    def _packs_min(self) -> int:
+        return self.settings.packs_min * (BUSY_FACTOR if self.activity.is_busy() else 1)
 
     async def _run_forever(self) -> None:
         """Look at the replicas that packs have come to."""
@@ -179,7 +184,7 @@ class Upkeeper:
         for pause_ms in TURN_RETRY_MS:
             try:
                 while True:
-                    report = await self._combine(key, self.settings.packs_min, may_hurry=True, is_at_rest=is_at_rest)
+                    report = await self._combine(key, self._packs_min(), may_hurry=True, is_at_rest=is_at_rest)
                     if self._since_graph[key] >= GRAPH_PACKS:
                         del self._since_graph[key]
                         async with self._heavy:  # of a long history it is as much work as a large combination
