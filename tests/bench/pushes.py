@@ -61,7 +61,7 @@ def _large(bench: Bench) -> None:
         },
         rounds=rounds,
     )
-    bench.table.add(Row(f"large push, {pack_bytes / 1e6:.0f} MB pack", ours, other, "at most 1.2x"))
+    bench.table.add(Row(f"large push, {pack_bytes / 1e6:.0f} MB pack", ours, other, "at most 1.1x"))
 
 
 def new_commit(repository: Path, message: str) -> str:
