@@ -87,7 +87,7 @@ def plan(places: Places, *, rate_mb: int, is_json: bool) -> None:
     type=click.IntRange(1, 64),
     default=4,
     show_default=True,
-    help="Repositories copied at once; ten of up to 1 MiB count as one.",
+    help="Repositories copied at once; sixteen of up to 1 MiB count as one.",
 )
 @click.option(
     "--rate", "rate_mb", type=click.IntRange(1, 100_000), help="MB a second for all copies.  [default: no bound]"

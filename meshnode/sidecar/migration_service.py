@@ -58,29 +58,31 @@ class MigrationServicer:
         wanted = {parse_repository_name(name) for name in request.names}
         moves = [move for name, move in sorted(table.moves.items()) if not wanted or name in wanted]
         page = [move for move in moves if token is None or move.name > token.last]
+        late = await self._migrator.find_late(page[:size])
         response = pb.GetMigrationStatusResponse(
             counts=Counter(move.state.value for move in moves),
             paused=table.control.is_paused,
             sent_bytes=self._rate.sent_bytes,
-            repositories=[await self._describe(move) for move in page[:size]],
+            repositories=map(_describe, page[:size], late),
         )
         if len(page) > size:
             response.next_page_token = format_page_token(PageToken(Generation(0), page[size - 1].name))
         return response
-
-    async def _describe(self, move: Move) -> pb.MigratedRepository:
-        return pb.MigratedRepository(
-            name=move.name,
-            state=move.state.value,
-            size_bytes=move.size_bytes,
-            held_ms=move.held_ms,
-            reason=move.reason,
-            notes=move.notes,
-            late_references=(await self._migrator.find_late(move))[:LATE_SHOWN_MAX],
-        )
 
     @property
     def _migrator(self) -> Migrator:
         if self._known is None:
             raise NotServed("this sidecar has no cluster to move anything into; start it with --cluster DIR")
         return self._known
+
+
+def _describe(move: Move, late: list[str]) -> pb.MigratedRepository:
+    return pb.MigratedRepository(
+        name=move.name,
+        state=move.state.value,
+        size_bytes=move.size_bytes,
+        held_ms=move.held_ms,
+        reason=move.reason,
+        notes=move.notes,
+        late_references=late[:LATE_SHOWN_MAX],
+    )

@@ -22,7 +22,7 @@ from typing import Final
 from meshnode.base.errors import Overloaded
 from meshnode.base.ids import HEAD, RefName, RefValue, symbolic_target
 from meshnode.git.disk.files import sync_directory, write_durable
-from meshnode.sidecar.foreign.refs import read_files
+from meshnode.sidecar.foreign.refs import EITHER_FORMAT, read_files
 
 OURS: Final = "meshnode:moved-to-a-cluster"
 WAIT_S: Final = 0.3
@@ -117,9 +117,9 @@ def is_on_this_machine(path: Path) -> bool:
     return False
 
 
-def find_late(git_dir: Path, object_format: str) -> list[str]:
+def find_late(git_dir: Path) -> list[str]:
     """References that came after a repository was held: they have no lock of ours."""
-    names = read_files(git_dir, object_format).refs
+    names = read_files(git_dir, EITHER_FORMAT).refs
     return sorted(name for name in names if not _is_ours(git_dir / f"{name}.lock"))
 
 

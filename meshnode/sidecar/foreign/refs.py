@@ -33,7 +33,13 @@ from meshnode.git.disk.files import on_disk, read_file
 from meshnode.git.process.command import GitCommands
 from meshnode.sidecar.foreign.view import View
 
-_HEX: Final = {"sha1": re.compile(r"[0-9a-f]{40}(?=\s|\Z)"), "sha256": re.compile(r"[0-9a-f]{64}(?=\s|\Z)")}
+EITHER_FORMAT: Final = "either"
+"""In place of an object format, for who wants the names of references and has not read the repository's settings."""
+_HEX: Final = {
+    "sha1": re.compile(r"[0-9a-f]{40}(?=\s|\Z)"),
+    "sha256": re.compile(r"[0-9a-f]{64}(?=\s|\Z)"),
+    EITHER_FORMAT: re.compile(r"(?:[0-9a-f]{64}|[0-9a-f]{40})(?=\s|\Z)"),
+}
 _FORMAT: Final = "%(objectname) %(refname)%00%(symref)"
 REFS_BYTES_MAX: Final = 1 << 30
 

@@ -22,6 +22,7 @@ from meshnode.git.read.contents import GitContents, bundle_header
 from meshnode.ports import Objects, TransportRequest
 from meshnode.sidecar.cluster import Cluster
 from meshnode.sidecar.foreign.view import View
+from meshnode.sidecar.migration.convoy import Convoy
 from meshnode.sidecar.migration.survey import Content
 from meshnode.sidecar.migration.table import Move
 from meshnode.sidecar.migration.tiny_pack import pack_if_tiny
@@ -34,6 +35,8 @@ EDITS_MAX: Final = 50_000
 REPORT_BYTES_MAX: Final = 256 << 20
 _PAGE: Final = 50_000
 _MESSAGE_BYTES: Final = 512 << 10
+_TINY_REFERENCES_MAX: Final = 100
+"""With no more, and names as long as paths may be, a tiny repository's bundle fits into one message."""
 
 Pace = Callable[[int], Awaitable[None]]
 """Waits until so many more bytes may go."""
@@ -47,6 +50,7 @@ class Copier:
         self._contents = contents
         self._objects = objects
         self._pace = pace
+        self._convoy = Convoy()
 
     async def create(
         self, move: Move, view: View, content: Content, lender: RepositoryName | None
@@ -65,8 +69,7 @@ class Copier:
             return forked.repository
         if content.objects:
             header = repository_pb2.ImportHeader(name=move.name, default_branch=branch, request_key=move.request_key)
-            made = await api.create_from_bundle(self._bundle(header, view, content))
-            return made.repository
+            return (await api.create_from_bundle(await self._messages(header, view, content))).repository
         request = repository_pb2.CreateRequest(
             name=move.name,
             object_format=object_format_number(view.object_format),
@@ -125,11 +128,30 @@ class Copier:
         )
         return (await self._cluster.api.repository.get(request)).repository
 
+    async def _messages(
+        self, header: repository_pb2.ImportHeader, view: View, content: Content
+    ) -> list[repository_pb2.CreateFromBundleRequest] | AsyncIterator[repository_pb2.CreateFromBundleRequest]:
+        """The request that creates a repository; that of a tiny one is ready, and has company, when this returns."""
+        objects = content.objects
+        pack = None
+        if len(objects) <= _TINY_REFERENCES_MAX:
+            pack = await on_disk(pack_if_tiny, view.git_dir / "objects", view.object_format, objects.values())
+        if pack is None:
+            return self._bundle(header, view, content)
+        data = bundle_header(sorted(objects.items()), (), view.object_format) + pack
+        await self._pace(len(data))
+        await self._convoy.wait()
+        return [
+            repository_pb2.CreateFromBundleRequest(header=header),
+            repository_pb2.CreateFromBundleRequest(data=data),
+        ]
+
     async def _bundle(
         self, header: repository_pb2.ImportHeader, view: View, content: Content
     ) -> AsyncIterator[repository_pb2.CreateFromBundleRequest]:
         yield repository_pb2.CreateFromBundleRequest(header=header)
-        async with aclosing(self._pack_all(view, content)) as chunks:
+        references = sorted(content.objects.items())
+        async with aclosing(self._contents.bundle(view.key, references, (), view.object_format)) as chunks:
             waiting = bytearray()  # a message costs both ends about the same, however short it is
             async for chunk in chunks:
                 await self._pace(len(chunk))
@@ -139,17 +161,6 @@ class Copier:
                     del waiting[:CHUNK_BYTES_MAX]
             if waiting:
                 yield repository_pb2.CreateFromBundleRequest(data=bytes(waiting))
-
-    async def _pack_all(self, view: View, content: Content) -> AsyncGenerator[bytes, None]:
-        objects = content.objects
-        references = sorted(objects.items())
-        tiny = await on_disk(pack_if_tiny, view.git_dir / "objects", view.object_format, objects.values())
-        if tiny is not None:
-            yield bundle_header(references, (), view.object_format) + tiny
-            return
-        async with aclosing(self._contents.bundle(view.key, references, (), view.object_format)) as chunks:
-            async for chunk in chunks:
-                yield chunk
 
     async def _push(
         self, name: RepositoryName, view: View, edits: tuple[RefEdit, ...], there: Mapping[RefName, RefValue]

@@ -46,7 +46,7 @@ from meshnode.sidecar.foreign.hold import find_late, give_back, is_held
 from meshnode.sidecar.foreign.places import Place, Places
 from meshnode.sidecar.foreign.refs import read_references
 from meshnode.sidecar.foreign.repositories import usable_name
-from meshnode.sidecar.foreign.view import Views
+from meshnode.sidecar.foreign.view import View, Views
 from meshnode.sidecar.migration.copier import Copier
 from meshnode.sidecar.migration.survey import Surveyor, content_of
 from meshnode.sidecar.migration.switch import PUSH_WAIT_MS, Switch
@@ -58,7 +58,7 @@ _LOG: Final = logger("meshnode.migration")
 LITTLE: Final = 50
 """References that are brought at the switch itself; more of them are brought before, while pushes go on."""
 SMALL_BYTES_MAX: Final = 1 << 20
-SMALL_PER_PLACE: Final = 10
+SMALL_PER_PLACE: Final = 16
 """Small repositories that count as one of those that are copied at once: the cluster writes what comes together with much less work."""
 CATCH_UP_MAX: Final = 10
 AGAIN_MS: Final = (100, 200, 500, 1_000, 2_000, 5_000)
@@ -162,13 +162,14 @@ class Migrator:
         self._changed.set()
         return moves
 
-    async def find_late(self, move: Move) -> list[str]:
-        """References that another program made in the old place after the switch."""
-        place = await on_disk(self._places.find, move.name)
-        if place is None or move.state is not State.MOVED:
-            return []
-        view = await self._views.open(place.path)
-        return await on_disk(find_late, place.path, view.object_format)
+    async def find_late(self, moves: Sequence[Move]) -> list[list[str]]:
+        """For each, the references that another program made in the old place after the switch."""
+
+        def find(move: Move) -> list[str]:
+            place = self._places.find(move.name) if move.state is State.MOVED else None
+            return [] if place is None else find_late(place.path)
+
+        return await on_disk(lambda: [find(move) for move in moves])
 
     def _find(self, names: Collection[RepositoryName]) -> list[Place]:
         if not names:
@@ -253,6 +254,13 @@ class Migrator:
             move = replace(move, repository_id="", request_key=self._entropy.new_id())
         copied = "" if move.repository_id else await self._copy(move, place)
         view = await self._views.open(place.path)
+        if not (copied and move.name in self._small):  # else it was copied a moment ago
+            copied = await self._catch_up(move, view, copied)
+        moved = await self._switch.there(self.table.moves[move.name], view, wait_ms=wait_ms, copied=copied)
+        _LOG.info("repository_moved", repository=move.name, held_ms=moved.held_ms)
+
+    async def _catch_up(self, move: Move, view: View, copied: str) -> str:
+        """Bring what was pushed meanwhile, until that is little; the digest `copied` where nothing was, else none."""
         for _ in range(CATCH_UP_MAX):
             content = content_of(await read_references(self._commands, view))
             if await in_background(len(content.refs), digest_of, content.refs) == copied:
@@ -260,8 +268,7 @@ class Migrator:
             copied = ""
             if await self._copier.bring(move.name, view, content) <= LITTLE:
                 break
-        moved = await self._switch.there(self.table.moves[move.name], view, wait_ms=wait_ms, copied=copied)
-        _LOG.info("repository_moved", repository=move.name, held_ms=moved.held_ms)
+        return copied
 
     async def _copy(self, move: Move, place: Place) -> str:
         """Create it in the cluster; the digest of the references that it has there."""
@@ -272,14 +279,12 @@ class Migrator:
         notes = tuple(note.text for note in survey.notes if not note.is_obstacle)
         move = replace(move, state=State.COPYING, size_bytes=survey.size_bytes, notes=notes)
         await self.table.put(move)
-        if not survey.is_movable:
+        if survey.content is None or survey.view is None or not survey.is_movable:
             raise InvalidRequest("; ".join(note.text for note in survey.notes if note.is_obstacle))
-        view = await self._views.open(place.path)
-        content = content_of(await read_references(self._commands, view))
         lender = self.table.moves.get(RepositoryName(move.lender))
         source = lender.name if lender is not None and await self._copier.has_copy(lender) else None
         try:
-            made = await self._copier.create(move, view, content, source)
+            made = await self._copier.create(move, survey.view, survey.content, source)
         except RepositoryExists as error:
             raise RepositoryExists("the cluster has another repository of that name; rename one of them") from error
         move = replace(move, repository_id=made.id)

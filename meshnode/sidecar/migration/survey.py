@@ -94,6 +94,9 @@ class Survey:
     borrows_from: tuple[Path, ...] = ()
     """Object directories of other repositories, resolved."""
     notes: tuple[Note, ...] = ()
+    view: View | None = None
+    content: Content | None = None
+    """Both only for who is about to copy it: a plan keeps the surveys of all."""
 
     @property
     def is_movable(self) -> bool:
@@ -118,9 +121,8 @@ class Surveyor:
             parse_repository_name(place.name)
         except InvalidRequest as error:
             notes.append(Note(f"a cluster takes no such name: {error.message}; give it another one", is_obstacle=True))
-        size, files = await on_disk(_look_at_files, place.path)
+        (size, files), borrowed = await on_disk(lambda: (_look_at_files(place.path), _borrowed(place.path)))
         notes += files
-        borrowed = await on_disk(_borrowed, place.path)
         try:
             view = await self._views.open(place.path)
             if names := sorted((view.others | view.settings.keys()) - _USUAL):
@@ -142,6 +144,8 @@ class Surveyor:
             object_format=view.object_format,
             borrows_from=borrowed,
             notes=_told(notes),
+            view=view if are_objects_read else None,
+            content=content if are_objects_read else None,
         )
 
     async def _missing(self, view: View, content: Content) -> list[Note]:

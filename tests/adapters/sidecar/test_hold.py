@@ -41,7 +41,7 @@ def test_git_changes_nothing_that_is_held_and_everything_afterwards(tmp_path):
     ):
         assert "nable to" in git(*args, cwd=bare, check=False), args
     assert read_files(bare, "sha1").refs == before
-    assert find_late(bare, "sha1") == []
+    assert find_late(bare) == []
     give_back(bare, modes)
     give_back(bare, modes)
     assert not is_held(bare)

@@ -260,7 +260,7 @@ async def test_while_the_cluster_is_away_people_go_on_in_the_old_place(tmp_path)
 @pytest.mark.parametrize(
     ("at_once", "size", "begun"), [(1, 0, 1), (2, 0, SMALL_PER_PLACE + 1), (2, SMALL_BYTES_MAX, 2)]
 )
-async def test_ten_small_repositories_count_as_one_of_those_that_move_at_once(tmp_path, at_once, size, begun):
+async def test_many_small_repositories_count_as_one_of_those_that_move_at_once(tmp_path, at_once, size, begun):
     first = make_bare(tmp_path / "repos" / "team" / "first.git")
     (first / "description").write_bytes(bytes(size))
     for number in range(SMALL_PER_PLACE + 3):
