@@ -252,6 +252,7 @@ class Migrator:
             return
         if move.repository_id and not await self._copier.has_copy(move):  # what has the name there is somebody else's
             move = replace(move, repository_id="", request_key=self._entropy.new_id())
+            await self.table.put(move)
         copied = "" if move.repository_id else await self._copy(move, place)
         view = await self._views.open(place.path)
         if not (copied and move.name in self._small):  # else it was copied a moment ago
@@ -278,7 +279,7 @@ class Migrator:
             self._changed.set()
         notes = tuple(note.text for note in survey.notes if not note.is_obstacle)
         move = replace(move, state=State.COPYING, size_bytes=survey.size_bytes, notes=notes)
-        await self.table.put(move)
+        self.table.note(move)
         if survey.content is None or survey.view is None or not survey.is_movable:
             raise InvalidRequest("; ".join(note.text for note in survey.notes if note.is_obstacle))
         lender = self.table.moves.get(RepositoryName(move.lender))

@@ -5,8 +5,8 @@
                  +----------+   busy, or a crash: nothing was answered from the cluster yet
     stayed: something is to be done first, and then `start` again
 
-One entry a repository in the sidecar's own catalog, written before what it says is acted upon. Only `moved` and `undoing` lead requests
-to the cluster.
+One entry a repository in the sidecar's own catalog, written before what it says is acted upon; that a copy has begun is written with its
+id. Only `moved` and `undoing` lead requests to the cluster.
 """
 
 from __future__ import annotations
@@ -123,6 +123,10 @@ class MoveTable:
             some = moves[start : start + _WRITES_MAX]
             await self._write([Put(MOVES + move.name, _encode(move)) for move in some])
             self._believe(some)
+
+    def note(self, move: Move) -> None:
+        """Believe what a start would find out again by itself; the next `put` of the move writes it down."""
+        self._believe([move])
 
     def _believe(self, moves: Iterable[Move]) -> None:
         for move in moves:
