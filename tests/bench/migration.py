@@ -116,16 +116,13 @@ def _in_use(bench: Bench, sidecar: Sidecar, source: Path, names: list[str]) -> N
 
 
 def _large(bench: Bench, sidecar: Sidecar, root: Path) -> None:
-    """Against a copy of the files, and against what git takes to check the objects once, as every push is."""
+    """Against a copy of the files, and against two floors: a copy for each replica, and one check of the objects, as every push has."""
     (root / "large").mkdir()
     source = make_repository(root / "large" / "one.git", LARGE_QUICK if bench.is_quick else GIGABYTES_2)
     (pack,) = source.rglob("*.pack")
-    os.sync()
-    begin = time.perf_counter()
-    shutil.copytree(source, bench.work / "plain-copy.git")
-    os.sync()
-    copied = time.perf_counter() - begin
-    shutil.rmtree(bench.work / "plain-copy.git")
+    copied, all_copied = (
+        _seconds_of_copies(source, bench.work / "copies", count) for count in (1, bench.cluster.nodes)
+    )
     begin = time.perf_counter()
     git("index-pack", "--strict", "-o", str(bench.work / "checked.idx"), str(pack), cwd=source, timeout_s=1_800)
     checked = time.perf_counter() - begin
@@ -133,8 +130,22 @@ def _large(bench: Bench, sidecar: Sidecar, root: Path) -> None:
     what = f"move a repository of {pack.stat().st_size / 1e6:.0f} MB"
     bench.table.add(Row(what, moved, Series("plain copy, synced", [copied]), "at most 1.3x"))
     bench.table.add(
+        Row(f"{what}, against its copies alone", moved, Series("one for each replica", [all_copied]), "told")
+    )
+    bench.table.add(
         Row(f"{what}, against its check alone", moved, Series("git index-pack --strict", [checked]), "told")
     )
+
+
+def _seconds_of_copies(source: Path, place: Path, count: int) -> float:
+    os.sync()
+    begin = time.perf_counter()
+    for number in range(count):
+        shutil.copytree(source, place / f"{number}.git")
+    os.sync()
+    seconds = time.perf_counter() - begin
+    shutil.rmtree(place)
+    return seconds
 
 
 def _seconds_of_move(sidecar: Sidecar, *names: str) -> float:
