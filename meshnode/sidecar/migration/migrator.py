@@ -272,7 +272,7 @@ class Migrator:
         return copied
 
     async def _copy(self, move: Move, place: Place) -> str:
-        """Create it in the cluster; the digest of the references that it has there."""
+        """Create it in the cluster; the digest of the references that it has there, none where that must be asked for."""
         survey = await Surveyor(self._views, self._commands).look(place, are_objects_read=True)
         if survey.size_bytes <= SMALL_BYTES_MAX and not survey.borrows_from:
             self._small.add(move.name)
@@ -291,7 +291,7 @@ class Migrator:
         move = replace(move, repository_id=made.id)
         await self.table.put(move)
         self._changed.set()  # who borrows from it may begin
-        return made.refs_digest
+        return made.refs_digest if made.generation == 1 else ""  # else an earlier attempt made it, and it may be gone
 
 
 def _lenders(places: Sequence[Place]) -> dict[str, str]:

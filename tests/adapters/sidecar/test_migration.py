@@ -196,6 +196,25 @@ async def test_a_copy_that_was_deleted_is_made_again_and_never_over_somebody_els
         await moved(sidecar)
 
 
+async def test_a_copy_that_was_deleted_before_its_id_was_written_down_is_not_switched_to(tmp_path):
+    bare = make_bare(tmp_path / "repos" / "team" / "app.git")
+    async with (
+        running_cluster(tmp_path / "n1") as access,
+        running_sidecar(tmp_path / "repos", tmp_path / "data", cluster=access) as sidecar,
+    ):
+        await moved(sidecar, "team/app")
+        await sidecar.api.migration.undo_migration(migration_pb2.UndoMigrationRequest(names=["team/app"]))
+        await ended(sidecar, "undone")
+        table = sidecar.parts.table
+        await table.put(replace(table.moves["team/app"], repository_id=""))
+        await sidecar.parts.cluster.api.repository.delete(repository_pb2.DeleteRequest(name="team/app"))
+
+        await moved(sidecar, "team/app", state="stayed")
+        assert not is_held(bare)
+        await moved(sidecar, "team/app")
+        assert await sidecar.commit("team/app", "main") == git("rev-parse", "main", cwd=bare)
+
+
 async def test_a_sidecar_that_was_killed_goes_on_and_a_pause_outlives_it(tmp_path):
     root = tmp_path / "repos"
     repositories = [make_bare(root / "team" / f"r{number}.git") for number in range(4)]
