@@ -44,8 +44,9 @@ class Hasty(GitCommands):
         deadline_ms: int = 0,
         stdout_bytes_max: int = 64 << 20,
         config: Sequence[str] = (),
+        niceness: int = 0,
     ) -> Completed:
-        del deadline_ms
+        del deadline_ms, niceness
         return await super().run(
             args,
             git_dir=git_dir,
