@@ -6,6 +6,7 @@ import json
 import re
 import socket
 import zlib
+from http.client import HTTPResponse
 from pathlib import Path
 
 import pytest
@@ -52,14 +53,12 @@ def test_a_deletion_is_answered_while_its_client_keeps_the_request_open(
         head += f"Content-Type: {RECEIVE['Content-Type']}\r\n\r\n{len(commands):x}\r\n"
         with socket.create_connection(("127.0.0.1", cluster.http_port(node)), timeout=60) as connection:
             connection.sendall(head.encode() + commands + b"\r\n")  # and never its last chunk
-            received = b""
-            while b"\r\n0\r\n\r\n" not in received:
-                piece = connection.recv(65_536)
-                assert piece, received
-                received += piece
-        assert received.startswith(b"HTTP/1.1 200 "), received
+            with HTTPResponse(connection) as answer:
+                answer.begin()
+                assert answer.status == 200
+                received = answer.read()
         assert f"ok refs/heads/topic-{node}".encode() in received
-        answers.append(received.partition(b"\r\n\r\n")[2])
+        answers.append(received)
     assert len(same_text(answers)) == 1, answers
 
 
