@@ -169,6 +169,7 @@ def _fsck(replica: Path) -> str:
 
 def _read_logs(cluster: ChaosCluster, found: Aftermath) -> None:
     events: Counter[str] = Counter()
+    errors: list[dict] = []
     for node in cluster.names:
         for line in (cluster.logs / f"{node}.log").read_text(errors="replace").splitlines():
             try:
@@ -178,7 +179,16 @@ def _read_logs(cluster: ChaosCluster, found: Aftermath) -> None:
                 continue
             if row.get("level") == "error":
                 events[str(row.get("event"))] += 1
+                errors.append(row)
     found.errors_logged = dict(events.most_common())
-    found.failures += [
-        f"the nodes logged {event}, {number} times" for event, number in events.items() if event in _NEVER
-    ]
+    found.failures += [f"the nodes logged {event}, {number} times" for event, number in find_defects(errors).items()]
+
+
+def find_defects(errors: list[dict]) -> Counter[str]:
+    """Errors that must never be logged. A fetch may break off at a harmed file; that its replica was harmed is checked elsewhere."""
+    met_damage = {row.get("request_id") for row in errors if row["event"] == "replica_damaged"} - {None}
+    return Counter(
+        row["event"]
+        for row in errors
+        if row["event"] in _NEVER and not (row["event"] == "git_request_failed" and row.get("request_id") in met_damage)
+    )
