@@ -19,6 +19,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import ObjectId
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.git.replica.journal import HASH_BYTES
+from meshnode.git.replica.object_checks import is_plain_tree
 from meshnode.git.replica.pack_parser import OBJECTS_MAX, SmallPack, WholeObject, format_entry, object_id
 from meshnode.git.replica.pack_writer import write_pack
 
@@ -84,10 +85,12 @@ def _read_short(path: Path) -> bytes:
 
 
 def _links(one: WholeObject, hash_bytes: int) -> list[ObjectId]:
-    """What an object names. Whether it is well-formed is for the cluster to say, which also misses what is not found here."""
+    """What an object names. The cluster checks it, and misses what is not found here."""
     if one.kind == "blob":
         return []
     if one.kind == "tree":
+        if not is_plain_tree(one.content, hash_bytes):  # a search through other bytes may take hours
+            raise _AskGit
         return [ObjectId(oid.hex()) for mode, oid in _ENTRY[hash_bytes].findall(one.content) if mode != _GITLINK]
     head = _HEAD.match(one.content)
     if head is None:

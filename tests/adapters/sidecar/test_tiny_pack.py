@@ -62,6 +62,12 @@ def test_a_loose_object_that_is_not_what_it_is_called_is_left_to_git(tmp_path, h
     assert pack_of(bare) is None
 
 
+def test_a_tree_that_is_none_is_left_to_git_and_not_searched_through(tmp_path):
+    bare = make_bare(tmp_path / "a.git")
+    tree = git("hash-object", "-w", "-t", "tree", "--literally", "--stdin", cwd=bare, stdin="7" * 100_000)
+    assert pack_if_tiny(bare / "objects", "sha1", [tree]) is None
+
+
 def test_a_damaged_pack_is_left_to_git(tmp_path):
     bare = make_bare(tmp_path / "a.git")
     git("repack", "-adq", cwd=bare)
