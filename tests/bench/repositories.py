@@ -115,7 +115,7 @@ class _Measured:
         self._add(
             "a read of one that rests meanwhile",
             statistics.median(meanwhile or [read()]),
-            "told",
+            "no slower",
             Series("before", before),
         )
 
