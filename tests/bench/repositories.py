@@ -29,6 +29,8 @@ REST_S: Final = 60
 """How long nobody asks anything. The disk is told every half minute what happened."""
 LOOKED_S: Final = 7_200
 MISSED: Final = 100
+AWAY_S: Final = 3_600
+"""How long a node stays away from the largest cluster; from the others, until the two that stay have rested."""
 READS: Final = 200
 CREATES: Final = 200
 IN_FLIGHT: Final = 16
@@ -67,8 +69,7 @@ class _Measured:
         asyncio.run(fill(cluster.data, [cluster.node_path(node) for node in cluster.numbers], TEMPLATE, names))
         cluster.up()
         self.use(names)
-        self._add("until every replica is looked at", _timed(self._wait_looked), "told")
-        self._add("processor time of an idle node in a minute", self._processor_s(), "0.6 s more at most", idle)
+        self.rest(names, idle)
         self.remove(names)
 
     def use(self, names: list[str]) -> None:
@@ -81,11 +82,19 @@ class _Measured:
         self._add("restart until ready", self._restart(lambda: cluster.stop(3)), "below 5 s")
         self._add("kill -9 until ready", self._restart(lambda: cluster.kill(3)), "below 5 s")
         with BenchClient(cluster.data) as client:
-            missed = names[:: max(1, len(names) // MISSED)][:MISSED]
-            self._add(
-                f"from ready until {len(missed)} missed writes are repaired", self._heal(client, missed), "below 5 s"
-            )
+            self._heal(self._miss(client, names, "refs/heads/missed"), "at once")
             self._add(f"one create, {IN_FLIGHT} in flight", client.run(_create(client)), "below 10 ms")
+
+    def rest(self, names: list[str], idle: Series) -> None:
+        """Have the third node miss writes and stay away, while the others look at their replicas and come to rest."""
+        with BenchClient(self._cluster.data) as client:
+            missed = self._miss(client, names, "refs/heads/away")
+        left_at = time.perf_counter()
+        self._add("until every replica is looked at", _timed(self._wait_looked), "told")
+        self._add("processor time of an idle node in a minute", self._processor_s(), "0.6 s more at most", idle)
+        if self._count == COUNTS[-1]:
+            time.sleep(max(0.0, left_at + AWAY_S - time.perf_counter()))
+        self._heal(missed, f"after {(time.perf_counter() - left_at) / 60:.0f} minutes")
 
     def remove(self, names: list[str]) -> None:
         """Have a fourth node take the place of the third, and read repositories that rest before and meanwhile."""
@@ -122,19 +131,28 @@ class _Measured:
     def _rejoined(self, node: int) -> int:
         return (self._cluster.node_path(node) / "node.log").read_text().count('"replica_rejoined"')
 
-    def _heal(self, client: BenchClient, names: list[str]) -> float:
-        cluster = self._cluster
-        cluster.stop(3)
-        for name in names:
-            request = ref_pb2.SetDefaultBranchRequest(repository=name, name="refs/heads/missed")
+    def _miss(self, client: BenchClient, names: list[str], branch: str) -> int:
+        """Stop the third node and write without it; how many writes it has missed."""
+        self._cluster.stop(3)
+        missed = names[:: max(1, len(names) // MISSED)][:MISSED]
+        for name in missed:
+            request = ref_pb2.SetDefaultBranchRequest(repository=name, name=branch)
             client.run(
                 client.calls.call("/mesh.v1.RefService/SetDefaultBranch", request, ref_pb2.SetDefaultBranchResponse)
             )
-        wanted = self._rejoined(3) + len(names)
-        cluster.start(3)
-        return _timed(
+        return len(missed)
+
+    def _heal(self, missed: int, when: str) -> None:
+        wanted = self._rejoined(3) + missed
+        ready = _timed(lambda: self._cluster.start(3))
+        healed = _timed(
             lambda: wait_until(lambda: self._rejoined(3) >= wanted, deadline_s=LOOKED_S, what="n3 has healed")
         )
+        what = f"back {when}: from ready until {missed} missed writes are repaired"
+        self._add(what, healed, "below 5 s", note=f"ready in {ready:.1f} s; ")
+
+    def _running(self) -> list[int]:
+        return [node for node in self._cluster.numbers if self._cluster.pid(node)]
 
     def _first_line_s(self, *arguments: str) -> float:
         command = [sys.executable, "-m", "meshnode", *arguments, "--data", str(self._cluster.data)]
@@ -146,7 +164,7 @@ class _Measured:
         return seconds
 
     def _add(self, what: str, seconds: float, aim: str, against: Series | None = None, *, note: str = "") -> None:
-        memory = max(_resident_mb(self._cluster.pid(node)) for node in self._cluster.numbers)
+        memory = max(_resident_mb(self._cluster.pid(node)) for node in self._running())
         note += f"nodes have up to {memory} MB"
         self._bench.table.add(
             Row(f"{self._count:,} repositories: {what}", Series("mesh", [seconds]), against, aim, note)
@@ -155,14 +173,14 @@ class _Measured:
     def _wait_looked(self) -> None:
         """Wait until every node has looked at all of its replicas."""
         wait_until(
-            lambda: all(_has_looked(self._cluster.node_path(node)) for node in self._cluster.numbers),
+            lambda: all(_has_looked(self._cluster.node_path(node)) for node in self._running()),
             deadline_s=LOOKED_S,
             what="every replica is looked at",
         )
 
     def _processor_s(self) -> float:
         """Processor time of one node, over a while in which nobody asks anything."""
-        pids = [self._cluster.pid(node) for node in self._cluster.numbers]
+        pids = [self._cluster.pid(node) for node in self._running()]
         before, began = sum(map(_processor_ticks, pids)), time.perf_counter()
         time.sleep(REST_S / 6 if self._bench.is_quick else REST_S)
         took = time.perf_counter() - began
