@@ -86,6 +86,10 @@ class Fields:
         """A list of texts."""
         return tuple(_text(item, name) for item in self.items(name))
 
+    def optional_numbers(self, name: str) -> tuple[int, ...]:
+        """A list of what `number` takes; none where nothing of that name was written."""
+        return tuple(Fields({name: item}).number(name) for item in self.items(name)) if name in self._raw else ()
+
     def optional_texts(self, name: str) -> tuple[str, ...]:
         """A list of texts; none where nothing of that name was written."""
         return self.texts(name) if name in self._raw else ()

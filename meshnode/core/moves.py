@@ -244,6 +244,12 @@ def is_moving(partition: Partition) -> bool:
     return bool(partition.target or partition.joining)
 
 
+def is_counted_on_soon(partition: Partition) -> bool:
+    """Whether a copy may be taken away next because of those on the others: by a `Swap`, a `Retire`, or a node that has left."""
+    is_retiring = bool(partition.target) and set(partition.target) < set(partition.replicas)
+    return bool(partition.joining or partition.leaving) or is_retiring
+
+
 def choose_turns(
     moving: Collection[Partition], *, inhabited: Collection[PartitionId], away: Collection[NodeId], places: int
 ) -> tuple[list[PartitionId], list[PartitionId]]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 from enum import Enum
 from functools import lru_cache
 
-from meshnode.base.ids import NodeId, parse_node_id
+from meshnode.base.ids import NodeId, PartitionId, parse_node_id, parse_partition_id
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.decoding import decode
 from meshnode.core.formats import LEVEL_FIRST
@@ -53,6 +53,12 @@ class OnlineNode:
     """The newest that its program knows; the first release does not tell."""
     is_looking: bool = False
     """Whether it still looks at its replicas after its start: nobody may take a copy away because it has one."""
+    looked_at: frozenset[PartitionId] = frozenset()
+    """Partitions of which that does not hold any more. An older program knows of none, and waits for all."""
+
+    def is_looking_in(self, partition: PartitionId) -> bool:
+        """Whether what records say of its replicas there is not sure yet."""
+        return self.is_looking and partition not in self.looked_at
 
 
 def encode_node(node: Node) -> bytes:
@@ -98,7 +104,8 @@ def encode_online(online: OnlineNode) -> bytes:
         "started_at_ms": online.started_at_ms,
         "format_level": online.format_level,
     }
-    return encode_json({**told, "is_looking": True} if online.is_looking else told)
+    looking = {"is_looking": True, "looked_at": sorted(online.looked_at)} if online.is_looking else {}
+    return encode_json({**told, **looking})
 
 
 @lru_cache(DECODED_MAX)
@@ -113,5 +120,6 @@ def decode_online(value: bytes) -> OnlineNode:
             started_at_ms=fields.number("started_at_ms"),
             format_level=fields.number("format_level") if fields.has("format_level") else LEVEL_FIRST,
             is_looking=fields.has("is_looking") and fields.truth("is_looking"),
+            looked_at=frozenset(map(parse_partition_id, fields.optional_numbers("looked_at"))),
         ),
     )

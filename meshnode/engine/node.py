@@ -70,6 +70,7 @@ from meshnode.engine.replica.disowning import Disowning
 from meshnode.engine.replica.feed import Feed
 from meshnode.engine.replica.first_look import FirstLook
 from meshnode.engine.replica.first_use import FirstUse
+from meshnode.engine.replica.looks_for_moves import LooksForMoves
 from meshnode.engine.replica.losses import DataLosses
 from meshnode.engine.replica.pace import FillPace
 from meshnode.engine.replica.participant import Participant
@@ -479,6 +480,15 @@ class NodeEngine:
         RunNotes(site=self.site, store=self.world.disk.store, interval_ms=self.world.run_note_ms).start()
         if not self.first_use.is_over:
             self.supervisor.keep("first-looks", self._look_at_the_others)
+            looks = LooksForMoves(
+                site=self.site,
+                membership=self.membership,
+                records=self.records,
+                residents=self.mover.records,
+                store=self.world.disk.store,
+                first_use=self.first_use,
+            )
+            self.supervisor.keep("first-looks-for-moves", looks.run)
         if self.positions is not None:
             self.positions.trust.start()
         await self.repairs.finish_turns(catch_up_ms)

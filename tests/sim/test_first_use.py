@@ -14,10 +14,10 @@ from meshnode.core.keys import online_key, partition_key, record_key
 from meshnode.core.nodes import decode_online
 from meshnode.core.partition import decode_partition, encode_partition
 from meshnode.core.record import encode_record
+from meshnode.core.round import ReplicaKey
 from meshnode.core.targets import partition_with_target
 from meshnode.engine.replica.catalog_age import CatalogOlder
 from meshnode.engine.replica.first_look import FirstLook
-from meshnode.engine.replica.first_use import FirstUse
 from meshnode.engine.replica.recovery import Recovery
 from meshnode.engine.replica.run_notes import INTERVAL_MS
 from meshnode.engine.replica.sweep import Sweeper
@@ -199,30 +199,45 @@ def test_a_damaged_replica_is_found_by_its_first_vote(harm: str) -> None:
     play(story)
 
 
-def test_no_move_counts_on_a_node_that_still_looks(monkeypatch: pytest.MonkeyPatch) -> None:
-    go_on = asyncio.Event()
-    right = FirstUse.look_at_all
+@pytest.mark.parametrize("target", [("n1", "n3", "n4"), ("n1", "n3")])
+def test_a_move_waits_for_the_look_at_its_own_partition_and_for_no_other(
+    monkeypatch: pytest.MonkeyPatch, target: tuple[str, ...]
+) -> None:
+    hindered: set[ReplicaKey] = set()
+    right, sweep = FirstLook.at_files, Sweeper.sweep
 
-    async def look_at_all(self, until_swept):
-        await go_on.wait()
-        await right(self, until_swept)
+    async def at_files(self, key):
+        if self.site.own == "n3" and key in hindered:
+            raise MeshError("the catalog holds what this version cannot read")
+        return await right(self, key)
+
+    async def not_at_n3(self: Sweeper) -> int:
+        if self._site.own == "n3":  # as among very many replicas: it takes longer than anybody waits
+            await asyncio.Event().wait()
+        return await sweep(self)
 
     async def story(cluster: MemoryCluster) -> None:
         await rest(cluster)
         partition = (await cluster.record(RESTING[0])).partition
+        monkeypatch.setattr(FirstLook, "at_files", at_files)
+        monkeypatch.setattr(Sweeper, "sweep", not_at_n3)
         await cluster.crash("n3")
         lost = replica_of(cluster, "n3", RESTING[0]).state.key
         del cluster.nodes[NodeId("n3")].disk.replicas[lost]
-        monkeypatch.setattr(FirstUse, "look_at_all", look_at_all)
+        hindered.add(lost)
         await cluster.restart("n3")
-        await retarget(cluster, partition, ("n1", "n3", "n4"))
+        await retarget(cluster, partition, target)
         await cluster.clock.sleep(20_000)
         assert "n2" in (await cluster.partition(partition)).replicas
-        go_on.set()
-        while set((await cluster.partition(partition)).replicas) != {"n1", "n3", "n4"}:
-            await cluster.clock.sleep(500)
-        await cluster.wait_until_consistent(RESTING[0])
+        hindered.clear()
+        await cluster.clock.sleep(60_000)
+        after = await cluster.partition(partition)
+        assert (set(after.replicas), after.leaving) == (set(target), ())
         assert lost in cluster.nodes[NodeId("n3")].disk.replicas
+        assert lost not in cluster.nodes[NodeId("n2")].disk.replicas
+        (entry,) = await cluster.catalog.get([online_key(NodeId("n3"))])
+        assert decode_online(entry.value).is_looking
+        assert decode_online(entry.value).looked_at == {partition}
 
     play(story, count=4)
 
@@ -231,7 +246,8 @@ async def retarget(cluster: MemoryCluster, number: PartitionId, wanted: tuple[st
     key = partition_key(number)
     (entry,) = await cluster.catalog.get([key])
     assert entry is not None
-    after = partition_with_target(decode_partition(entry.value), tuple(NodeId(name) for name in wanted))
+    partition = replace(decode_partition(entry.value), factor=len(wanted))
+    after = partition_with_target(partition, tuple(NodeId(name) for name in wanted))
     assert await cluster.catalog.transact([Compare(key, entry.revision)], [Put(key, encode_partition(after))])
 
 

@@ -95,6 +95,7 @@ class ClusterMembership:
         self._heard_ms = site.clock.monotonic_ms()
         self._is_retired = False
         self._is_looking = False
+        self._looked_at: frozenset[PartitionId] = frozenset()
         self._started_at_ms = site.clock.wall_ms()
         self._applications: list[Application] = []
         self._readings = 0
@@ -306,9 +307,18 @@ class ClusterMembership:
     async def note_looked(self) -> None:
         """Tell the cluster that this node has looked at all of its replicas."""
         if self._is_looking:
-            self._is_looking = False
-            with suppress(CatalogUnavailable, OutcomeUnknown, NotFound):  # who keeps the lease tells it later
-                await self._tell(self._lease)
+            self._is_looking, self._looked_at = False, frozenset()
+            await self._tell_of_looks()
+
+    async def note_looked_at(self, partitions: Collection[PartitionId]) -> None:
+        """Tell the cluster in which partitions it has so far."""
+        if self._is_looking:
+            self._looked_at = frozenset(partitions)
+            await self._tell_of_looks()
+
+    async def _tell_of_looks(self) -> None:
+        with suppress(CatalogUnavailable, OutcomeUnknown, NotFound):  # who keeps the lease tells it later
+            await self._tell(self._lease)
 
     async def retire(self) -> None:
         """Take this node off the list of those online, at once and for good."""
@@ -328,16 +338,19 @@ class ClusterMembership:
             return await self.retire()
         return await self._read((keys.ONLINE,))
 
-    async def _tell(self, lease: int) -> None:
-        online = OnlineNode(
+    def _own_entry(self) -> OnlineNode:
+        return OnlineNode(
             node=self.own,
             version=self._version,
             started_at_ms=self._started_at_ms,
             format_level=LEVEL_NEWEST,
             is_looking=self._is_looking,
+            looked_at=self._looked_at,
         )
+
+    async def _tell(self, lease: int) -> None:
         if lease:
-            await self._catalog.transact([], [Put(keys.online_key(self.own), encode_online(online), lease)])
+            await self._catalog.transact([], [Put(keys.online_key(self.own), encode_online(self._own_entry()), lease)])
 
     async def _keep_lease_forever(self) -> None:
         while not self._is_retired:
@@ -350,7 +363,7 @@ class ClusterMembership:
                     log.warning("lease_lost", extra={"node": self.own})
                     self._lease = 0
                     await self._take_lease()
-                elif self._is_looking != self._online[self.own].is_looking:
+                elif self._own_entry() != self._online[self.own]:
                     await self._tell(self._lease)
             except (CatalogUnavailable, OutcomeUnknown, NotFound) as error:
                 log.warning("lease_not_kept", extra={"error": str(error)})

@@ -58,7 +58,7 @@ class MoveSteps:
                     return False
             case Swap() | Retire():
                 compares.append(Compare(listing_key(at.partition.partition), at.mark_revision))
-                if await self._does_anyone_look(at.partition.accountable):
+                if await self._does_anyone_look(at.partition):
                     return False
             case _:
                 pass
@@ -82,10 +82,11 @@ class MoveSteps:
         leases = [Compare(entry.key, entry.revision) for entry in entries if entry is not None]
         return leases if len(leases) == len(entries) else None
 
-    async def _does_anyone_look(self, nodes: Collection[NodeId]) -> bool:
-        """Whether one of these nodes still looks at its replicas after its start: what records say of it is not sure."""
-        entries = await self._catalog.get([online_key(node) for node in nodes])
-        return any(decode_online(entry.value).is_looking for entry in entries if entry is not None)
+    async def _does_anyone_look(self, partition: Partition) -> bool:
+        """Whether one of its nodes still looks at its replicas there after its start: what records say of it is not sure."""
+        entries = await self._catalog.get([online_key(node) for node in partition.accountable])
+        leases = [decode_online(entry.value) for entry in entries if entry is not None]
+        return any(lease.is_looking_in(partition.partition) for lease in leases)
 
     async def _revision_of_available(self, node: NodeId) -> int | None:
         """The revision of the node's entry, where it may have new replicas.

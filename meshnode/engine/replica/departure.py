@@ -155,8 +155,10 @@ class Departure:
 
     def _surely_there(self, partition: Partition) -> frozenset[NodeId]:
         """Nodes whose replicas are what records say, as far as anybody knows: those that still look at theirs are not."""
-        online = self.membership.online()
-        return frozenset(node for node in partition.replicas if node not in online or not online[node].is_looking)
+        online, number = self.membership.online(), partition.partition
+        return frozenset(
+            node for node in partition.replicas if node not in online or not online[node].is_looking_in(number)
+        )
 
     async def _sign_off(self, number: PartitionId) -> None:
         (entry,) = await self.site.catalog.get([partition_key(number)])

@@ -5,7 +5,7 @@
     everything was looked at --> the node's lease says so --> moves may count on its replicas
 
 So a start takes no longer with very many replicas. Until the lease says otherwise nobody takes a copy away because this node
-has one (`engine/moves/move_steps.py`, `engine/replica/departure.py`).
+has one (`engine/moves/move_steps.py`, `engine/replica/departure.py`); what moves wait for comes first (`looks_for_moves.py`).
 """
 
 from __future__ import annotations
