@@ -522,6 +522,21 @@ async def test_a_replica_whose_objects_a_fork_reads_is_dropped_after_the_fork(di
     assert await stores.store.list_replicas() == []
 
 
+async def test_a_fork_keeps_its_parent_though_its_place_had_no_fork_at_an_earlier_drop(disk: Disk) -> None:
+    stores = disk.open()
+    await write(stores, Writes(FORK), Writes(FORK).draft(WriteKind.CREATE, {HEAD: symbolic(MAIN)}))
+    await created(stores)
+    assert await stores.store.drop(KEY)
+    await created(stores)
+    assert await stores.store.drop(FORK)
+    fork = Writes(FORK)
+    draft = fork.draft(
+        WriteKind.CREATE, {HEAD: symbolic(MAIN)}, fork_parent=KEY.repository, fork_generation=Generation(1)
+    )
+    await write(stores, fork, draft)
+    assert not await stores.store.drop(KEY)
+
+
 async def test_objects_of_a_parent_set_aside_stay_readable_for_its_fork(disk: Disk) -> None:
     stores = disk.open()
     parent = await created(stores)

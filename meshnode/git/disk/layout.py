@@ -167,15 +167,22 @@ class Layout:
                 if not is_exact or _has_state(f"{partition}/{name}"):
                     yield key
 
-    def has_dependents(self, key: ReplicaKey) -> bool:
+    def has_dependents(self, key: ReplicaKey, alone: set[str] | None = None) -> bool:
         """Whether another directory of this node shares the replica's objects through its alternates.
 
-        Reads one small file for each repository of the partition; asked only before something is removed.
+        Reads one small file for each repository of the partition; asked only before something is removed. `alone` has the ids of
+        those that are known to have no alternates: they are passed over, and those that are found so are added.
         """
-        objects = self.objects(key)
-        partition = self.repository(key).parent
-        others = [partition / name for name in _names(partition)] + [self.damaged / n for n in _names(self.damaged)]
-        return any(objects in alternates_of(other) for other in others if other != self.repository(key))
+        objects, partition = self.objects(key), self.repository(key).parent
+        alone = set() if alone is None else alone
+        for name in _names(partition):
+            if name not in alone and name != key.repository:
+                shared = alternates_of(partition / name)
+                if objects in shared:
+                    return True
+                if not shared:
+                    alone.add(name)
+        return any(objects in alternates_of(self.damaged / name) for name in _names(self.damaged))
 
     def alternate_lines(self, key: ReplicaKey, parent: Path) -> str:
         """The `objects/info/alternates` that leads from a replica to `parent`, a git directory.

@@ -79,6 +79,7 @@ class ReplicaFiles:
             REFERENCE_IDS_MAX, weigh=lambda _, kept: min(len(kept[1]), REFERENCE_IDS_MAX)
         )
         self._locks: WeakValueDictionary[ReplicaKey | PartitionId, asyncio.Lock] = WeakValueDictionary()
+        self._alone: tuple[PartitionId | None, set[str]] = None, set()
         self._listing = asyncio.Lock()
         self._listed: dict[ReplicaKey, ReplicaKey] = {}
         """Keys that were listed, so that lists share them: each pass over very many replicas keeps its list for days."""
@@ -199,11 +200,22 @@ class ReplicaFiles:
     def remember(self, state: ReplicaState) -> None:
         """Keep the state that the files now say."""
         self._states.put(state.key, state)
+        self._alone[1].discard(state.key.repository)
 
     def forget(self, key: ReplicaKey) -> None:
         """Read the files again next time."""
         self._states.drop(key)
         self.snapshots.drop(key)
+        self._alone[1].discard(key.repository)
+
+    async def has_dependents(self, key: ReplicaKey) -> bool:
+        """As `Layout.has_dependents`, for whoever asks it of one replica of a home after the other. The caller holds the home's lock.
+
+        What was found holds until `remember` or `forget`: one of them comes with every directory that is made or replaced.
+        """
+        if self._alone[0] != key.home:
+            self._alone = key.home, set()
+        return await on_disk(self.layout.has_dependents, key, self._alone[1])
 
     @asynccontextmanager
     async def changing(self, key: ReplicaKey, *, is_step: bool = False) -> AsyncIterator[None]:

@@ -360,7 +360,7 @@ class GitReplicaStore:
 
     async def _drop(self, key: ReplicaKey) -> bool:
         async with self._replicas.changing(key), self._replicas.lock(key.home):
-            if await on_disk(self._layout.has_dependents, key):
+            if await self._replicas.has_dependents(key):
                 return False
             await on_disk(remove_replica, self._layout, key)
             self._replicas.forget(key)

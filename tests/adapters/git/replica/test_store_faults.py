@@ -12,14 +12,16 @@ from pathlib import Path
 import pytest
 
 from meshnode.base.errors import Corrupt, MeshError, Overloaded, ReplicaBehind
-from meshnode.base.ids import HEAD, RefName, RefValue, symbolic
-from meshnode.core.round import WriteKind
+from meshnode.base.ids import HEAD, RefName, RefValue, RepositoryId, symbolic
+from meshnode.core.round import ReplicaKey, WriteKind
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Change
 from meshnode.git.disk.files import disk_errors, on_disk, write_durable
 from meshnode.git.disk.threads import finish_once_begun
+from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
+from meshnode.git.replica.store import open_stores
 from meshnode.git.replica.stores import APPLY_OBJECTS, APPLY_REFS, PREPARE_OBJECTS
 from tests.contract.replica_fixtures import (
     FORK,
@@ -331,3 +333,16 @@ async def test_opening_again_throws_quarantines_and_the_trash_away(git_disk: Git
     assert list((git_disk.data / "incoming").iterdir()) == []
     assert list((git_disk.data / "trash").iterdir()) == []
     assert await stores.store.load(KEY) is not None
+
+
+async def test_dropping_all_replicas_of_a_partition_reads_the_alternates_of_each_once(tmp_path, monkeypatch) -> None:
+    store = open_stores(tmp_path, GitCommands()).store
+    keys = [ReplicaKey(KEY.home, RepositoryId(f"{number:032x}")) for number in range(8)]
+    for writes in map(Writes, keys):
+        round_ = writes.draft(WriteKind.CREATE, {HEAD: symbolic(MAIN)})
+        await store.prepare(round_)
+        await store.apply(writes.publish(round_))
+    read = []
+    monkeypatch.setattr("meshnode.git.disk.layout.alternates_of", lambda path: read.append(path.name) or [])
+    assert all([await store.drop(key) for key in keys])
+    assert read == [key.repository for key in keys[1:]]
