@@ -17,7 +17,8 @@ from meshnode.core import keys
 from meshnode.core.nodes import NodeState
 from meshnode.core.partition import decode_partition
 from meshnode.engine.moves.absent_nodes import GIVE_UP_MS
-from meshnode.engine.moves.mover import MEMBERS_PAUSE_MS
+from meshnode.engine.moves.mover import FILLING_MS, MEMBERS_PAUSE_MS
+from meshnode.engine.replica.sync import Synchroniser
 from meshnode.ports import Put
 from tests.sim.memory_cluster import SETTINGS, MemoryCluster
 from tests.sim.moves import (
@@ -257,6 +258,36 @@ def test_a_planner_keeps_its_lease_during_a_step_that_takes_longer_than_that() -
         await mover.run_once()
         assert holders
         assert None not in holders
+
+    play(story)
+
+
+def test_a_partition_that_is_being_filled_is_read_seldom_and_a_lost_hint_only_costs_time(monkeypatch) -> None:
+    go_on = asyncio.Event()
+    fetch = Synchroniser.run
+
+    async def later(*arguments) -> None:
+        await go_on.wait()
+        await fetch(*arguments)
+
+    async def story(cluster: MemoryCluster, watcher: Watcher, clients: Clients) -> None:
+        del watcher
+        await clients.stop()
+        monkeypatch.setattr(Synchroniser, "run", later)
+        await order(cluster, PARTITION, "n1", "n2", "n4")
+        mover, readings = planner(cluster, "n1"), []
+        read = mover.records.of
+        monkeypatch.setattr(mover.records, "of", lambda numbers: readings.append(numbers) or read(numbers))
+        for turn in range(28):
+            if turn == 3:
+                readings.clear()
+            await mover.run_once()
+            await cluster.clock.sleep(FILLING_MS // 10)
+        assert len(readings) == 2
+        assert [(one.step, one.left) for one in mover.progress._moves.values()] == [("filling", 3)]
+        monkeypatch.setattr(cluster.engine("n1").index, "took", lambda *_: None)
+        go_on.set()
+        await run_planner(cluster, mover, PARTITION, within_ms=FILLING_MS + 1_000)
 
     play(story)
 

@@ -10,13 +10,14 @@ much a long move has written elsewhere. Until there was a reading everything is 
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Collection
 from dataclasses import field
 
-from meshnode.base.ids import PartitionId, RepositoryId
+from meshnode.base.ids import NodeId, PartitionId, RepositoryId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.keys import RECORDS, record_key
+from meshnode.core.moves import Tally
 from meshnode.core.record import Record, decode_record
 from meshnode.engine.ground.entry_feed import KEYS_AT_ONCE, EntryFeed
 from meshnode.engine.ground.ranges import read_pages
@@ -73,6 +74,14 @@ class PartitionRecords:
         """How many repositories live in a partition, as far as is known here."""
         residents = self.index.partitions().get(partition)
         return 0 if residents is None else len(residents.ids) + len(residents.deleted)
+
+    def tally(self, partition: PartitionId) -> Tally:
+        """What a partition's records say, as far as is known here: good for waiting, never for a step."""
+        residents = self.index.partitions().get(partition)
+        listings: Counter[NodeId] = Counter()
+        for nodes, count in () if residents is None else residents.lists.items():
+            listings.update(dict.fromkeys(nodes, count))
+        return Tally(records=self.count(partition), listings=listings)
 
     async def inhabited(self) -> set[PartitionId]:
         """Partitions that active repositories live in, as far as is known here."""

@@ -8,7 +8,6 @@ from typing import Final
 from meshnode.base.ids import NodeId, PartitionId
 from meshnode.core.control import MoveProgress, PartitionProgress
 from meshnode.core.moves import AwaitNode, AwaitRepair, Fill, Join, ListEverywhere, Retire, Step, Swap
-from meshnode.engine.ground.survey import Surveyed
 from meshnode.ports import Clock
 
 REPORT_MS: Final = 2_000
@@ -69,15 +68,13 @@ class ProgressTracker:
         more = [f"and {len(lines) - BLOCKED_MAX} more"] if len(lines) > BLOCKED_MAX else []
         self._blocked = (*lines[:BLOCKED_MAX], *more)
 
-    def note_move(self, surveyed: Surveyed, step: Step | None, size_bytes: int) -> None:
-        """A partition was looked at and this step comes next."""
-        number = surveyed.at.partition.partition
+    def note_move(self, number: PartitionId, records: int, step: Step | None, size_bytes: int) -> None:
+        """A partition with so many repositories was looked at, and this step comes next."""
         if step is None:
             self._end(number)
             return
         if self._began_ms is None:
             self._began_ms = self._clock.monotonic_ms()
-        records = surveyed.tally.records
         is_begun = not isinstance(step, Join | ListEverywhere)
         left = _left(step) if is_begun else records
         work = _work(size_bytes, records)

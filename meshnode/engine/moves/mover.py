@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field
 from typing import Any, Final
@@ -66,6 +66,8 @@ MEMBERS_PAUSE_MS: Final = 500
 this."""
 STEPS_PER_TURN: Final = 3
 """Steps of one partition taken without another look; each reads its records once."""
+FILLING_MS: Final = 10_000
+"""How long a partition that is being filled is followed by what the node hears of its records. Then they are read: a hint may be lost."""
 STEPS_AT_ONCE: Final = 8
 """Partitions that take a step at the same time: nodes read together what changes together."""
 
@@ -100,6 +102,8 @@ class Mover:
     _is_retired: bool = False
     _changed_ms: dict[PartitionId, int] = field(default_factory=dict)
     """When the members of a partition that somebody lives in were changed last."""
+    _filling_ms: dict[PartitionId, int] = field(default_factory=dict)
+    """When the records of a partition last said that it is being filled."""
     _idle_at: int = -1
     """The membership's version at which nothing was to be moved."""
     _held_ms: int | None = None
@@ -303,13 +307,17 @@ class Mover:
             places=self.settings.partitions_at_once,
         )
         self.progress.note_moving({one.partition for one in moving})
+        active = self._without_filling(active, {one.partition: one for one in moving}, now.cluster, sizes)
         taken = 0
         for _ in range(STEPS_PER_TURN):
             looked_at = await survey(self.site.catalog, active, self.records.of)
             steps: list[Coroutine[Any, Any, bool]] = []
             for one in looked_at:
                 step = plan_step(one.at.partition, one.tally, zones, now.cluster.away)
-                self.progress.note_move(one, step, sizes.get(one.at.partition.partition, 0))
+                number = one.at.partition.partition
+                self.progress.note_move(number, one.tally.records, step, sizes.get(number, 0))
+                if isinstance(step, Fill):
+                    self._filling_ms[number] = self.site.clock.monotonic_ms()
                 steps.append(self._take(one, step, now.cluster.away))
             done = await self._do_all(steps, is_order=False)
             taken += sum(done)
@@ -318,6 +326,26 @@ class Mover:
                 break
         self.progress.note_waiting([(sizes.get(number, 0), self.records.count(number)) for number in waiting])
         return taken
+
+    def _without_filling(
+        self,
+        active: Sequence[PartitionId],
+        moving: Mapping[PartitionId, Partition],
+        cluster: Cluster,
+        sizes: Mapping[PartitionId, int],
+    ) -> list[PartitionId]:
+        """The partitions whose records are to be read; of the others the progress is noted."""
+        since_ms = self.site.clock.monotonic_ms() - FILLING_MS
+        filling = {}
+        for number in active:
+            if (read_ms := self._filling_ms.get(number, since_ms)) > since_ms:
+                tally = self.records.tally(number)
+                step = plan_step(moving[number], tally, {}, cluster.away)
+                if isinstance(step, Fill):
+                    filling[number] = read_ms
+                    self.progress.note_move(number, tally.records, step, sizes.get(number, 0))
+        self._filling_ms = filling
+        return [number for number in active if number not in filling]
 
     async def _take(self, surveyed: Surveyed, step: Step | None, away: Collection[NodeId]) -> bool:
         partition, now_ms = surveyed.at.partition.partition, self.site.clock.monotonic_ms()

@@ -7,10 +7,9 @@ from typing import Any
 
 from meshnode.base.ids import NodeId, PartitionId
 from meshnode.config import RebalanceSettings
-from meshnode.core.moves import Fill, Join, Swap, Tally
+from meshnode.core.moves import Fill, Join, Swap
 from meshnode.core.partition import Partition
 from meshnode.core.round import ReplicaKey
-from meshnode.engine.ground.survey import PartitionAt, Surveyed
 from meshnode.engine.moves.move_progress import ProgressTracker
 from meshnode.engine.replica.pace import FillPace
 from tests.sim.virtual_time import VirtualClock, run_virtual
@@ -21,17 +20,12 @@ KEY = ReplicaKey(PARTITION, REPOSITORY)
 MIB = 1 << 20
 
 
-def looked_at(records: int = 10) -> Surveyed:
-    at = PartitionAt(partition=a_partition(joining=(N4,)), revision=1, mark_revision=0)
-    return Surveyed(at=at, tally=Tally(records=records))
-
-
 def test_progress_tells_what_is_left_and_how_long_at_the_pace_so_far() -> None:
     async def story() -> None:
         clock = VirtualClock()
         tracker = ProgressTracker(N1, clock)
         tracker.note_nothing()
-        tracker.note_move(looked_at(), Join(N4), 9 * MIB)
+        tracker.note_move(PARTITION, 10, Join(N4), 9 * MIB)
         tracker.note_waiting([(9 * MIB, 10)])
         first = tracker.report()
         assert first is not None
@@ -41,13 +35,13 @@ def test_progress_tells_what_is_left_and_how_long_at_the_pace_so_far() -> None:
         tracker.note_untold()
         assert tracker.report() == first
         await clock.sleep(10_000)
-        tracker.note_move(looked_at(), Fill(N4, 5), 9 * MIB)
+        tracker.note_move(PARTITION, 10, Fill(N4, 5), 9 * MIB)
         half = tracker.report()
         assert half is not None
         assert (half.moves[0].step, half.moves[0].left) == ("filling", 5)
         assert 28_000 <= half.left_ms <= 32_000, "as long again for this one, and twice that for one that waits"
         await clock.sleep(5_000)
-        tracker.note_move(looked_at(), Swap(N4, N3), 9 * MIB)
+        tracker.note_move(PARTITION, 10, Swap(N4, N3), 9 * MIB)
         last = tracker.report()
         assert last is not None
         assert last.moves[0].predecessor == N3
@@ -65,8 +59,8 @@ def test_a_partition_that_arrived_is_told_no_more_and_an_empty_one_takes_its_tim
         clock = VirtualClock()
         tracker = ProgressTracker(N1, clock)
         tracker.note_nothing()
-        tracker.note_move(looked_at(records=0), Join(N4), 0)
-        tracker.note_move(looked_at(records=0), Swap(N4, N3), 0)
+        tracker.note_move(PARTITION, 0, Join(N4), 0)
+        tracker.note_move(PARTITION, 0, Swap(N4, N3), 0)
         tracker.note_waiting([(0, 0)] * 10)
         await clock.sleep(1_000)
         tracker.note_moving(())
@@ -86,7 +80,7 @@ def test_time_left_goes_by_the_repositories_that_wait_and_not_by_the_rest_before
         tracker = ProgressTracker(N1, clock)
         tracker.note_nothing()
         await clock.sleep(3_600_000)
-        tracker.note_move(looked_at(records=400), Join(N4), 0)
+        tracker.note_move(PARTITION, 400, Join(N4), 0)
         tracker.note_waiting([(0, 400)] * 255)
         await clock.sleep(12_000)
         tracker.note_moving(())
