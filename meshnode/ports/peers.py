@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Sequence
 from enum import Enum
 from typing import Protocol
@@ -138,6 +139,10 @@ class Replication(Protocol):
 
     async def prepare(self, opening: StageOpen, messages: AsyncIterator[StageMessage]) -> Vote:
         """Receive objects, then vote on the round; a stream that ends early leaves nothing behind."""
+        ...
+
+    def begin_whole(self, stage: StagePrepare) -> asyncio.Task[Vote]:
+        """Vote on a round that has its objects with it, if there are any. The task is not to be cancelled."""
         ...
 
     async def commit(self, key: ReplicaKey, round_id: RoundId, generation: Generation) -> Generation:

@@ -8,6 +8,7 @@ Implements `ports.Replication`, with what peers repair from and compare by.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing, suppress
@@ -33,6 +34,7 @@ from meshnode.ports import (
     StagePrepare,
     Vote,
     VoteKind,
+    WholePack,
 )
 
 log = logging.getLogger("meshnode.engine")
@@ -81,12 +83,11 @@ class Participant:
                         if (round_.key, round_.round_id) != (opening.key, opening.round_id):
                             raise InvalidRequest("the round is not the one the stream was opened for")
                         if whole is not None:
-                            if receive is not None or not round_.has_pack:
-                                raise InvalidRequest("a round's objects came twice, or for a round that has none")
-                            await self._replicas.disk.packs.take_whole(
-                                opening.key, opening.round_id, opening.object_format, whole
-                            )
-                        elif round_.has_pack:
+                            if receive is not None:
+                                raise InvalidRequest("a round's objects came twice")
+                            is_complete = True
+                            return await asyncio.shield(self.begin_whole(message))
+                        if round_.has_pack:
                             if receive is None or fix_bytes:
                                 raise InvalidRequest("the round came before its objects were complete")
                             await receive.finish_index()
@@ -108,7 +109,28 @@ class Participant:
 
     async def vote(self, round_: Round) -> Vote:
         """Decide on a round whose objects are in the quarantine; the coordinator's own vote comes here too."""
-        return await self._replicas.run_to_end("participant-vote", self._vote(round_))
+        return await asyncio.shield(self.begin_vote(round_))
+
+    def begin_vote(self, round_: Round) -> asyncio.Task[Vote]:
+        """`vote` as a task, which is not to be cancelled."""
+        return self._replicas.spawn("participant-vote", self._vote(round_))
+
+    def begin_whole(self, stage: StagePrepare) -> asyncio.Task[Vote]:
+        """The same for a round that has its objects with it, if there are any."""
+        return self._replicas.spawn("participant-vote", self._vote_on_whole(stage.round, stage.pack))
+
+    async def _vote_on_whole(self, round_: Round, pack: WholePack | None) -> Vote:
+        try:
+            if pack is None and round_.has_pack:
+                raise InvalidRequest("the round came before its objects were complete")
+            if pack is not None and not round_.has_pack:
+                raise InvalidRequest("objects came for a round that has none")
+            if pack is not None:
+                await self._replicas.disk.packs.take_whole(round_.key, round_.round_id, round_.object_format, pack)
+        except MeshError:
+            await self._forget_unvoted(round_.key, round_.round_id)
+            raise
+        return await self._vote(round_)
 
     async def _vote(self, round_: Round) -> Vote:
         key = round_.key

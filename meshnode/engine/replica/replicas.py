@@ -127,7 +127,11 @@ class Replicas:
 
     async def run_to_end(self, name: str, work: Coroutine[Any, Any, T]) -> T:
         """Run to the end even if the caller goes away: a decision and its effects belong together."""
-        return await asyncio.shield(self._supervisor.spawn(name, work))
+        return await asyncio.shield(self.spawn(name, work))
+
+    def spawn(self, name: str, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """The same for a caller that takes the task, and never cancels it."""
+        return self._supervisor.spawn(name, work)
 
     def begin(self, name: str, work: Coroutine[Any, Any, None]) -> None:
         """Have work done that nobody waits for. A stopping node begins nothing: the next start finds it to do."""

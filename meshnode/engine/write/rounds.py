@@ -28,7 +28,7 @@ from meshnode.engine.ground.records import RecordAt, Records, listing_mark
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.participant import Participant
 from meshnode.engine.write.shipping import Shipment
-from meshnode.ports import Compare, Delete, Peers, Put, VoteKind
+from meshnode.ports import Compare, Delete, Peers, Put, Vote, VoteKind
 
 log = logging.getLogger("meshnode.engine")
 
@@ -102,7 +102,7 @@ class _Run:
         """Condition that the configuration which the round was checked by still holds, whatever is read later."""
         self._events: asyncio.Queue[rules.Event] = asyncio.Queue()
         self._timers: list[asyncio.TimerHandle] = []
-        self._voting: asyncio.Task[None] | None = None
+        self._voting: asyncio.Task[Vote] | None = None
         self._begun_ms = driver.site.clock.monotonic_ms()
         self._machine = WriteRound(
             round=round_,
@@ -116,35 +116,30 @@ class _Run:
         driver = self._driver
         prepare_ms = driver.settings.prepare_ms + self._round.extra_ms
         self._shipment.deliver_votes_to(self._events.put_nowait)
-        async with asyncio.TaskGroup() as group:
+        self._voting = driver.participant.begin_vote(self._round)
+        self._voting.add_done_callback(self._take_own_vote)
+        try:
             self._after(prepare_ms, rules.VotingDeadline())
             self._after(prepare_ms + driver.settings.publish_ms, rules.TimeUp())
-            self._voting = group.create_task(self._vote())
-            shipping = group.create_task(self._ship())
-            try:
-                while True:
-                    for effect in self._machine.on(await self._events.get()):
-                        if isinstance(effect, Finish):
-                            return effect
-                        await self._do(effect)
-            finally:
-                for timer in self._timers:
-                    timer.cancel()
-                shipping.cancel()
-                if not self._voting.done():
-                    await asyncio.wait({self._voting})
+            self._shipment.finish(self._round)
+            while True:
+                for effect in self._machine.on(await self._events.get()):
+                    if isinstance(effect, Finish):
+                        return effect
+                    await self._do(effect)
+        finally:
+            for timer in self._timers:
+                timer.cancel()
+            if not self._voting.done():
+                await asyncio.wait({self._voting})
 
-    async def _ship(self) -> None:
-        await self._shipment.finish(self._round)
-
-    async def _vote(self) -> None:
+    def _take_own_vote(self, voting: asyncio.Task[Vote]) -> None:
         own = self._driver.site.own
-        try:
-            vote = await self._driver.participant.vote(self._round)
-        except MeshError as error:
-            self._events.put_nowait(rules.VoteMissing(own, error.message))
-            return
-        if vote.kind is VoteKind.GRANTED:
+        error = asyncio.CancelledError() if voting.cancelled() else voting.exception()
+        if error is not None:
+            reason = error.message if isinstance(error, MeshError) else "the vote failed here"
+            self._events.put_nowait(rules.VoteMissing(own, reason))
+        elif (vote := voting.result()).kind is VoteKind.GRANTED:
             self._events.put_nowait(rules.VoteGranted(own))
         else:
             self._events.put_nowait(rules.VoteMissing(own, vote.reason, vote.generation))

@@ -219,7 +219,8 @@ async def _draft(waiting: list[SmallWrite], at: RecordAt, snapshot: RefsSnapshot
     while chosen := _choose(waiting, names, [write for write, _ in (*together, *alone)]):
         for write in chosen:
             waiting.remove(write)
-        drafts = await asyncio.gather(*(_draft_one(write, at, snapshot) for write in chosen))
+        drafting = [_draft_one(write, at, snapshot) for write in chosen]
+        drafts = [await drafting[0]] if len(drafting) == 1 else await asyncio.gather(*drafting)
         for write, draft in zip(chosen, drafts, strict=True):
             if draft is None:
                 names.free(write.names)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection
+from contextlib import suppress
 from typing import Final, Self
 
 from meshnode.base.errors import MeshError, PeerUnavailable
@@ -81,7 +82,8 @@ class Shipment:
         self._lost: dict[NodeId, str] = {}
         self._votes: list[VoteGranted | VoteMissing] = []
         self._on_vote: OnVote = self._votes.append
-        self._group = asyncio.TaskGroup()
+        self._finishing: list[asyncio.Task[None]] = []
+        """Wait for room for the round itself."""
         self._pack: WholePack | None = None
 
     @property
@@ -95,19 +97,19 @@ class Shipment:
         return frozenset(self._queues)
 
     async def __aenter__(self) -> Self:
-        await self._group.__aenter__()
         for node in self._queues:
-            # Not in the group: an error that nobody foresaw would take the round down with the stream.
+            # Not in a group: an error that nobody foresaw would take the round down with the stream.
             name = LATE_STREAM if node in self._read_replicas else STREAM
             self._tasks[node] = self._supervisor.spawn(f"{name}-{node}", self._stream(node))
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         ending = [task for node, task in self._tasks.items() if node not in self._let and not task.done()]
+        ending += self._finishing
         for task in ending:
             task.cancel()
-        await self._group.__aexit__(None, None, None)
-        await asyncio.gather(*ending, return_exceptions=True)
+        if ending:
+            await asyncio.gather(*ending, return_exceptions=True)
 
     def let_finish(self, node: NodeId) -> None:
         """Have a read replica's stream go on beyond the round, unless too many do already."""
@@ -147,9 +149,15 @@ class Shipment:
         """Have the round take all of its objects with it, where nothing was offered before."""
         self._pack = pack
 
-    async def finish(self, round_: Round) -> None:
-        """Queue the round itself: the last message of every stream."""
-        await self.offer(StagePrepare(round_, self._pack))
+    def finish(self, round_: Round) -> None:
+        """Queue the round itself, the last message of every stream; a node that has no room for it keeps no other waiting."""
+        message = StagePrepare(round_, self._pack)
+        for node, queue in self._queues.items():
+            if queue.full():
+                waiting = self._wait_for_room(node, queue, message)
+                self._finishing.append(self._supervisor.spawn(f"{STREAM}-end-{node}", waiting))
+            elif node not in self._lost:
+                queue.put_nowait(message)
 
     async def ship_index(self, ingest: PackIngest, fix: StageFix) -> None:
         """Queue how the pack is completed, and its index."""
@@ -158,23 +166,19 @@ class Shipment:
             await self.offer(StageIndex(chunk))
 
     async def _wait_for_room(self, node: NodeId, queue: asyncio.Queue[StageMessage], message: StageMessage) -> None:
-        task = self._tasks[node]
         stall_ms = READ_REPLICA_STALL_MS if node in self._read_replicas else STALL_MS
         waited_ms = 0
         while node not in self._lost:
-            put = self._group.create_task(queue.put(message))
-            await asyncio.wait({put, task}, timeout=stall_ms / 1000, return_when=asyncio.FIRST_COMPLETED)
-            if put.done():
-                return
-            put.cancel()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(stall_ms / 1000):
+                    return await queue.put(message)
             waited_ms += stall_ms
             others = (self._believed - self._lost.keys()) - {node}
             is_needed = node in self._believed and not can_reach_quorum({self._own}, others, self._replicas)
-            if task.done():
-                self._lose(node, "the stream to it has ended")
-            elif not is_needed or waited_ms >= NEEDED_STALL_MS:
-                task.cancel()
+            if not is_needed or waited_ms >= NEEDED_STALL_MS:
+                self._tasks[node].cancel()
                 self._lose(node, "too slow to keep up with the push")
+        return None
 
     async def _stream(self, node: NodeId) -> None:
         try:
@@ -196,6 +200,8 @@ class Shipment:
         if node not in self._lost:
             self._lost[node] = reason
             self._on_vote(VoteMissing(node, reason, generation))
+            while not self._queues[node].empty():  # whoever waits for room goes on
+                self._queues[node].get_nowait()
 
     async def _messages(self, node: NodeId) -> AsyncIterator[StageMessage]:
         queue = self._queues[node]

@@ -10,14 +10,12 @@ A task goes on when nobody waits for it any more: what it decides is settled by 
 from __future__ import annotations
 
 import asyncio
-import logging
-from collections.abc import AsyncIterator
 from typing import Final, TypeAlias
 
-from meshnode.base.errors import InvalidRequest, MeshError, Overloaded
+from meshnode.base.errors import InvalidRequest, MeshError, Overloaded, PeerUnavailable
 from meshnode.base.ids import NodeId, RoundId, parse_round_id
 from meshnode.core.round import ReplicaKey
-from meshnode.ports import Replication, StageOpen, StagePrepare, Vote
+from meshnode.ports import Replication, Vote
 from meshnode.rpc.pipeline.call import Call, request_id_of
 from meshnode.telemetry.logs import bound
 from meshnode.v1 import replication_pb2 as pb
@@ -25,8 +23,6 @@ from meshnode.wire.reads import generation_of
 from meshnode.wire.rounds import key_of
 from meshnode.wire.transport import REQUEST_ID_KEY
 from meshnode.wire.whole_rounds import PUBLISHED_MAX, ROUNDS_MAX, result_message, whole_of
-
-log = logging.getLogger("meshnode.rpc")
 
 HALF_MS: Final = 400
 """How long rounds that came together wait until half of them have their votes."""
@@ -47,7 +43,7 @@ class WholeRoundVotes:
 
     def __init__(self, replication: Replication) -> None:
         self._replication = replication
-        self._running: dict[Asked, asyncio.Task[Result]] = {}
+        self._running: dict[Asked, asyncio.Task[Vote]] = {}
         self._running_bytes = 0
 
     async def answer(self, request: pb.PrepareWholeRequest, call: Call) -> pb.PrepareWholeResponse:
@@ -64,7 +60,7 @@ class WholeRoundVotes:
             await _until_only_slow_ones(running)
         return pb.PrepareWholeResponse(results=[result_message(_result_of(vote)) for vote in votes])
 
-    def _begin(self, message: pb.WholeRound, call: Call) -> asyncio.Task[Result] | MeshError:
+    def _begin(self, message: pb.WholeRound, call: Call) -> asyncio.Task[Vote] | MeshError:
         """The task that votes on a round, which may be at it since it came before; what keeps it from being voted on."""
         try:
             stage = whole_of(message)
@@ -77,9 +73,9 @@ class WholeRoundVotes:
         size = message.ByteSize()
         if self._running_bytes + size > RUNNING_BYTES_MAX:
             return Overloaded("too many rounds wait for this node's disk", bytes_max=RUNNING_BYTES_MAX)
+        with bound(request_id=request_id_of({REQUEST_ID_KEY: message.request_id}, call.request_id)):
+            task = self._running[asked] = self._replication.begin_whole(stage)
         self._running_bytes += size
-        request_id = request_id_of({REQUEST_ID_KEY: message.request_id}, call.request_id)
-        task = self._running[asked] = asyncio.create_task(self._vote(stage, asked, request_id), name="vote-whole")
 
         def end(_: object) -> None:
             del self._running[asked]
@@ -88,21 +84,8 @@ class WholeRoundVotes:
         task.add_done_callback(end)
         return task
 
-    async def _vote(self, stage: StagePrepare, asked: Asked, request_id: str) -> Result:
-        coordinator, key, round_id = asked
-        opening = StageOpen(
-            key=key, round_id=round_id, object_format=stage.round.object_format, coordinator=coordinator
-        )
-        with bound(request_id=request_id):
-            try:
-                return await self._replication.prepare(opening, _only(stage))
-            except Exception as error:
-                if not isinstance(error, MeshError):
-                    log.exception("vote_failed")
-                return error
 
-
-async def _until_only_slow_ones(votes: set[asyncio.Task[Result]]) -> None:
+async def _until_only_slow_ones(votes: set[asyncio.Task[Vote]]) -> None:
     """Wait until all votes are there, or those that are not take much longer than the others did."""
     now_s = asyncio.get_running_loop().time
     begun_s, waiting = now_s(), votes
@@ -115,11 +98,10 @@ async def _until_only_slow_ones(votes: set[asyncio.Task[Result]]) -> None:
         await asyncio.wait(waiting, timeout=max(OTHERS_MS / 1_000, now_s() - begun_s))
 
 
-def _result_of(vote: asyncio.Task[Result] | MeshError) -> Result | None:
+def _result_of(vote: asyncio.Task[Vote] | MeshError) -> Result | None:
     if isinstance(vote, MeshError):
         return vote
-    return vote.result() if vote.done() else None
-
-
-async def _only(stage: StagePrepare) -> AsyncIterator[StagePrepare]:
-    yield stage
+    if not vote.done():
+        return None
+    error = PeerUnavailable("the node stops") if vote.cancelled() else vote.exception()
+    return error if isinstance(error, Exception) else vote.result()

@@ -471,6 +471,16 @@ class FakeReplication:
             self.ended.set()
         return self.vote
 
+    def begin_whole(self, stage: StagePrepare) -> asyncio.Task[Vote]:
+        async def only() -> AsyncIterator[StageMessage]:
+            yield stage
+
+        round_ = stage.round
+        opening = StageOpen(
+            key=round_.key, round_id=round_.round_id, object_format=round_.object_format, coordinator=round_.coordinator
+        )
+        return asyncio.create_task(self.prepare(opening, only()))
+
     async def commit(self, key: ReplicaKey, round_id: RoundId, generation: Generation) -> Generation:
         await self._pass("commit", key, round_id, generation)
         return generation

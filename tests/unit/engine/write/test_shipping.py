@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 
+import pytest
+
 from meshnode.base.ids import NodeId, PartitionId, RepositoryId, RoundId
 from meshnode.core.round import ReplicaKey
 from meshnode.core.write import VoteGranted, VoteMissing
@@ -59,6 +61,21 @@ class FakePeers:
         return await self._ways[node](messages)
 
 
+def a_shipment(peers: FakePeers, nodes: Collection[str], supervisor: Supervisor, read_replicas=()) -> Shipment:
+    key = ReplicaKey(PartitionId(0), RepositoryId("a" * 32))
+    return Shipment(
+        own=N1,
+        peers=_as_peers(peers),
+        opening=StageOpen(key=key, round_id=RoundId("b" * 32), object_format="sha1", coordinator=N1),
+        nodes=[NodeId(name) for name in nodes],
+        replicas=(N1, N2, N3),
+        believed=(N1, N2, N3),
+        read_replicas=read_replicas,
+        supervisor=supervisor,
+        on_unreachable=lambda _: None,
+    )
+
+
 def ship(*, read_replicas: Collection[NodeId] = (), **ways: Prepare) -> tuple[dict[NodeId, str], float]:
     """Send a large pack to nodes; what came of each, and after how many seconds the last message was queued."""
 
@@ -71,18 +88,7 @@ def ship(*, read_replicas: Collection[NodeId] = (), **ways: Prepare) -> tuple[di
         def note(event: VoteGranted | VoteMissing) -> None:
             outcome[event.node] = "granted" if isinstance(event, VoteGranted) else event.reason
 
-        key = ReplicaKey(PartitionId(0), RepositoryId("a" * 32))
-        async with Shipment(
-            own=N1,
-            peers=_as_peers(peers),
-            opening=StageOpen(key=key, round_id=RoundId("b" * 32), object_format="sha1", coordinator=N1),
-            nodes=[NodeId(name) for name in ways],
-            replicas=(N1, N2, N3),
-            believed=(N1, N2, N3),
-            read_replicas=read_replicas,
-            supervisor=supervisor,
-            on_unreachable=lambda _: None,
-        ) as shipment:
+        async with a_shipment(peers, ways, supervisor, read_replicas) as shipment:
             shipment.deliver_votes_to(note)
             for _ in range(CHUNKS):
                 await shipment.offer(StageChunk(b"x"))
@@ -125,3 +131,30 @@ def test_a_node_that_hangs_holds_a_push_up_for_a_minute_at_most() -> None:
     outcome, sent_s = ship(n2=hang, n3=hang)
     assert set(outcome.values()) == {"too slow to keep up with the push"}
     assert sent_s == (STALL_MS + NEEDED_STALL_MS) / 1_000
+
+
+@pytest.mark.parametrize("end", ["the client leaves", "the round is over"])
+def test_a_push_ends_at_once_though_it_waits_for_room_at_a_node_that_hangs(end: str) -> None:
+    """It waited for ever, and with it its answer, its quarantine and a drain of the node."""
+    votes: list[VoteGranted | VoteMissing] = []
+
+    async def push(supervisor: Supervisor) -> None:
+        async with a_shipment(FakePeers(n2=hang, n3=take_all), (N2, N3), supervisor) as shipment:
+            shipment.deliver_votes_to(votes.append)
+            for _ in range(CHUNKS if end == "the client leaves" else QUEUE_MESSAGES_MAX):
+                await shipment.offer(StageChunk(b"x"))
+            shipment.finish(a_round())
+            await asyncio.sleep(0.2)
+            assert votes == [VoteGranted(N3)]
+
+    async def story() -> None:
+        supervisor = Supervisor()
+        task = asyncio.create_task(push(supervisor))
+        await asyncio.sleep(0.1)
+        if end == "the client leaves":
+            task.cancel()
+        await asyncio.wait({task}, timeout=0.2)
+        assert task.cancelled() or task.result() is None
+        assert supervisor.count("") == 0
+
+    run_virtual(story())
