@@ -22,6 +22,7 @@ import os
 import sqlite3
 import time
 from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
@@ -29,12 +30,12 @@ from typing import Any, Final, Self, TypeVar
 from meshnode.base.errors import CatalogUnavailable, NotFound
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.catalog.checks import KEYS_MAX
+from meshnode.catalog.sqlite_batch import Batch, Transaction, keys_to_know
 from meshnode.catalog.sqlite_checkpoints import Checkpoints
 from meshnode.catalog.sqlite_schema import facts, open_connection
-from meshnode.ports import Compare, Delete, Entry, Put
+from meshnode.ports import Delete, Entry, Put
 
 T = TypeVar("T")
-Transaction = tuple[Sequence[Compare], Sequence[Put | Delete]]
 
 CHANGES_MAX: Final = 10_000
 """Revisions a watch may be behind: a minute of a busy cluster; further behind it is told to read everything."""
@@ -60,6 +61,10 @@ _CHANGES: Final = (
     f"SELECT revision || ' ' || trimmed || ' ' || EXISTS (SELECT 1 {_ENDED}) || ' ' || coalesce(("  # noqa: S608 - constants
     "SELECT group_concat(revision || ':' || hex(key)) FROM"
     " (SELECT revision, key FROM changes WHERE revision > ?2 ORDER BY revision, key LIMIT ?3)), '') FROM state"
+)
+_REVISIONS: Final = (
+    "SELECT revision || ' ' || coalesce(("
+    "SELECT group_concat(hex(key) || ':' || revision) FROM entries WHERE key IN ({})), '') FROM state"
 )
 _PUT: Final = (
     "INSERT INTO entries(key, value, revision, lease) VALUES {} ON CONFLICT(key) DO UPDATE"
@@ -154,15 +159,24 @@ class CatalogFile:
         Of each: its revision; None where a compare does not hold; NotFound where it names a lease that has ended.
         """
         with self._writing():
-            return [self._transact(compares, writes) for compares, writes in transactions]
+            return self._transact(transactions)
 
-    def _transact(self, compares: Sequence[Compare], writes: Sequence[Put | Delete]) -> int | NotFound | None:
-        if not self._holds(compares):
-            return None
+    def _transact(self, transactions: Sequence[Transaction]) -> list[int | NotFound | None]:
+        batch = self._begin_batch(keys_to_know(transactions))
+        before = batch.revision
+        outcomes = [
+            (self._ended_lease_of(writes) or batch.apply(writes)) if batch.holds(compares) else None
+            for compares, writes in transactions
+        ]
+        if batch.revision != before:
+            self._write(batch, is_trimming=batch.revision // TRIM_EVERY != before // TRIM_EVERY)
+        return outcomes
+
+    def _ended_lease_of(self, writes: Sequence[Put | Delete]) -> NotFound | None:
         for lease in {write.lease for write in writes if isinstance(write, Put) and write.lease}:
             if not self._connection.execute("SELECT 1 FROM leases WHERE lease = ?", (lease,)).fetchone():
                 return NotFound("the lease has ended", lease=lease)
-        return self._apply(writes)
+        return None
 
     def open_lease(self, ttl_ms: int) -> int:
         """Start a lease."""
@@ -191,34 +205,28 @@ class CatalogFile:
         with self._writing():
             pass
 
-    def _holds(self, compares: Sequence[Compare]) -> bool:
-        holds = "coalesce((SELECT revision FROM entries WHERE key = ?), 0) = ?"
-        values = [value for compare in compares for value in (compare.key, compare.revision)]
-        return not compares or bool(self._value("SELECT " + " AND ".join([holds] * len(compares)), *values))
+    def _begin_batch(self, keys: Sequence[str]) -> Batch:
+        revision, revisions = "", {}
+        for some in _pieces(keys) or [()]:
+            revision, _, found = self._value(_REVISIONS.format(_marks("?", len(some))), *some).partition(" ")
+            pairs = (pair.split(":") for pair in found.split(",") if pair)
+            revisions.update({bytes.fromhex(key).decode(): int(number) for key, number in pairs})
+        return Batch(int(revision), revisions)
 
-    def _apply(self, writes: Sequence[Put | Delete]) -> int:
-        revision = int(self._value("SELECT revision FROM state"))
-        next_revision = revision + 1
-        puts = [write for write in writes if isinstance(write, Put)]
-        if puts:
-            values = [value for put in puts for value in (put.key, put.value, next_revision, put.lease)]
-            self._connection.execute(_PUT.format(_marks("(?, ?, ?, ?)", len(puts))), values)
-        changed = [put.key for put in puts] + [
-            write.key
-            for write in writes
-            if isinstance(write, Delete)
-            and self._connection.execute("DELETE FROM entries WHERE key = ?", (write.key,)).rowcount
-        ]
-        if not changed:
-            return revision
-        noted = [value for key in changed for value in (next_revision, key)]
-        self._connection.execute(f"INSERT INTO changes VALUES {_marks('(?, ?)', len(changed))}", noted)  # noqa: S608 - marks
-        self._connection.execute("UPDATE state SET revision = ?", (next_revision,))
-        if next_revision % TRIM_EVERY == 0:
-            trimmed = max(0, next_revision - CHANGES_MAX)
+    def _write(self, batch: Batch, *, is_trimming: bool) -> None:
+        puts = [(put.key, put.value, revision, put.lease) for put, revision in batch.puts.values()]
+        self._for_rows(_PUT, "(?, ?, ?, ?)", puts)
+        self._for_rows("DELETE FROM entries WHERE key IN ({})", "?", [(key,) for key in batch.deleted])
+        self._for_rows("INSERT INTO changes VALUES {}", "(?, ?)", batch.changes)
+        self._connection.execute("UPDATE state SET revision = ?", (batch.revision,))
+        if is_trimming:
+            trimmed = max(0, batch.revision - CHANGES_MAX)
             self._connection.execute("DELETE FROM changes WHERE revision <= ?", (trimmed,))
             self._connection.execute("UPDATE state SET trimmed = ?", (trimmed,))
-        return next_revision
+
+    def _for_rows(self, statement: str, mark: str, rows: Sequence[tuple[object, ...]]) -> None:
+        for some in _pieces(rows):
+            self._connection.execute(statement.format(_marks(mark, len(some))), list(chain.from_iterable(some)))
 
     def _ended_leases(self) -> list[int]:
         return [
@@ -228,8 +236,7 @@ class CatalogFile:
     def _end_leases(self, leases: Sequence[int]) -> None:
         for lease in leases:
             rows = self._connection.execute("SELECT key FROM entries WHERE lease = ?", (lease,)).fetchall()
-            for start in range(0, len(rows), KEYS_MAX):
-                self._apply([Delete(key) for (key,) in rows[start : start + KEYS_MAX]])
+            self._transact([((), [Delete(key) for (key,) in some]) for some in _pieces(rows)])
             self._connection.execute("DELETE FROM leases WHERE lease = ?", (lease,))
 
     def _ask(self, statement: str, *values: object) -> Any:
@@ -284,6 +291,11 @@ class CatalogFile:
             raise CatalogUnavailable("the catalog's file is gone", path=str(self._path)) from error
         if (status.st_dev, status.st_ino) != self._inode:
             raise CatalogUnavailable("the catalog's file was replaced; restart this node", path=str(self._path))
+
+
+def _pieces(items: Sequence[T]) -> list[Sequence[T]]:
+    """As many as one revision has keys: so there are few different statements, and none has more values than SQLite takes."""
+    return [items[start : start + KEYS_MAX] for start in range(0, len(items), KEYS_MAX)]
 
 
 def _marks(mark: str, count: int) -> str:

@@ -52,7 +52,7 @@ def open_connection(path: Path, wait_ms: int, *, is_known_sound: bool = False) -
     is_new = not path.exists()
     with facts(path):
         connection = sqlite3.connect(
-            path, timeout=wait_ms / 1_000, isolation_level=None, check_same_thread=False, cached_statements=256
+            path, timeout=wait_ms / 1_000, isolation_level=None, check_same_thread=False, cached_statements=512
         )
     try:
         with facts(path):

@@ -15,7 +15,8 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from meshnode.base.errors import CatalogUnavailable, MeshError, OutcomeUnknown
-from meshnode.catalog.sqlite_file import CatalogFile, Transaction
+from meshnode.catalog.sqlite_batch import Transaction
+from meshnode.catalog.sqlite_file import CatalogFile
 
 QUEUE_MAX: Final = 1_000
 """Jobs waiting for a thread: a second's worth of writes, so a full queue would miss the deadline anyway."""
