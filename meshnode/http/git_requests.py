@@ -137,7 +137,7 @@ class GitRequests:
         async with self._admission.small_place() if is_small else self._admission.place(target.name), limit:
             serve = self._transport.receive_pack if is_push else self._transport.upload_pack
             with self._metrics.pack_in_flight(target.service.value.removeprefix("git-")):
-                reply = await serve(replace(wanted, is_small=is_small), body)
+                reply = await serve(replace(wanted, is_small=is_small, is_long=is_push and size is None), body)
                 await _stream(exchange, reply, target)
 
     async def _fail(self, exchange: _Exchange, error: Exception) -> None:

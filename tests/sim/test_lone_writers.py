@@ -66,3 +66,24 @@ def test_writers_at_all_nodes_stay_with_one_leader() -> None:
         assert await asyncio.gather(*map(writer, range(6))) == [{everyone[0]}] * 6
 
     play(story)
+
+
+def test_a_long_push_is_led_where_it_comes_in_only_if_it_creates_its_repository() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.clock.sleep(1_000)  # until each has heard of the others
+        usual, _, own = (await cluster.engine("n1").router.leaders(NAME))[0]
+        handed = []
+
+        async def receive_pack(node, wanted, body):
+            handed.append(node)
+            return await cluster.engine(node).transport.receive_pack(wanted, body)
+
+        cluster.engine(own).transport.remote = SimpleNamespace(receive_pack=receive_pack)
+        wanted = replace(request(NAME, may_create=True), is_long=True, is_forwarded=False)
+        for number, expected in ((1, []), (2, [usual])):
+            body = push_bytes([(branch(number), "", oid(number))])
+            reply = await cluster.engine(own).transport.receive_pack(wanted, in_pieces(body))
+            assert f"ok {branch(number)}".encode() in b"".join([data async for data in reply.body])
+            assert handed == expected
+
+    play(story)

@@ -153,11 +153,12 @@ class CandidateRouter:
             ReadOnly: none is online.
         """
         candidates, record = await self.leaders(name)
-        if record is None and self._is_everywhere():
+        if record is None and self.is_everywhere():
             candidates.sort(key=lambda node: node != self.site.own)
         return candidates
 
-    def _is_everywhere(self) -> bool:
+    def is_everywhere(self) -> bool:
+        """Whether this node has a replica of every partition that new repositories may come to."""
         partitions = self.membership.partitions()
         if partitions is not self._everywhere[0]:  # they are replaced as a whole; there are hundreds
             self._everywhere = (

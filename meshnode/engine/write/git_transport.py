@@ -177,13 +177,7 @@ class GitTransport:
         """Find a leader, one of `asked` only where there is no other. `awaited`: the outcome of a push that has just come in."""
         errors = _Errors()
         nodes, known = ([self.site.own], None) if request.is_forwarded else await self.router.leaders(request.name)
-        if (
-            awaited
-            and known
-            and self._lone.enter(known, awaited)
-            and request.is_small
-            and self.router.is_own_likely(request.name)
-        ):
+        if awaited and self._is_better_here(request, known, awaited):
             nodes.sort(key=lambda node: node != self.site.own)
         nodes.sort(key=lambda node: node in asked)
         small = b"".join([data async for data in body]) if request.is_small else b""
@@ -209,6 +203,15 @@ class GitTransport:
                 outcome=outcome,
             )
         raise errors.last
+
+    def _is_better_here(self, request: TransportRequest, known: Record | None, outcome: PushOutcome) -> bool:
+        """Whether a push that has just come in is unlikely to meet other writes, and can do without the usual leader.
+
+        A long one cannot be sent again after a wrong guess; but nobody else writes to the repository that it creates.
+        """
+        if known is None:
+            return request.is_long and self.router.is_everywhere()
+        return self._lone.enter(known, outcome) and request.is_small and self.router.is_own_likely(request.name)
 
     async def _hand_over(
         self, node: NodeId, request: TransportRequest, data: bytes, known: Record | None
