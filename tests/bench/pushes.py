@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import time
 from functools import partial
 from pathlib import Path
 
@@ -54,14 +56,27 @@ def _large(bench: Bench) -> None:
     rounds = bench.rounds(3)
     for number in range(rounds):
         bench.baseline.create(f"bench/large-{number}")
-    ours, other = interleave(
+    ours, other, checked = interleave(
         {
             "three replicas": lambda number: push(bench.cluster.url(1, "bench/large-{number}"), number),
             "http-backend": lambda number: push(bench.baseline.url("bench/large-{number}"), number),
+            "the check alone": lambda number: _seconds_of_check(source, bench.work / f"checked-{number}.git"),
         },
         rounds=rounds,
     )
     bench.table.add(Row(f"large push, {pack_bytes / 1e6:.0f} MB pack", ours, other, "at most 1.1x"))
+    bench.table.add(Row("git's check of that pack, with no server and no copy", checked, other, "told"))
+
+
+def _seconds_of_check(source: Path, place: Path) -> float:
+    """What no checked push can do without: the client makes the pack, and git indexes it with `--strict`."""
+    git("init", "--quiet", "--bare", str(place))
+    packing = ["git", "pack-objects", "--all", "--stdout", "--delta-base-offset", "-q"]
+    began = time.perf_counter()
+    with subprocess.Popen(packing, cwd=source, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as client:
+        checking = ["git", "index-pack", "--stdin", "--strict"]
+        subprocess.run(checking, cwd=place, stdin=client.stdout, stdout=subprocess.DEVNULL, check=True)
+    return time.perf_counter() - began
 
 
 def new_commit(repository: Path, message: str) -> str:
