@@ -19,7 +19,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import struct
 from collections.abc import Sequence
 from heapq import merge
 from pathlib import Path
@@ -178,28 +177,39 @@ def _link_packs(directory: Path, names: Sequence[str], place: Path) -> None:
     durable.make_directory(place)
     for name in names:
         for file in (f"{name}.pack", f"{name}.idx"):
-            durable.link(directory / file, place / file)
+            durable.link(f"{directory}/{file}", f"{place}/{file}")
 
 
 def _list_packs(directory: Path) -> list[PackFacts]:
+    """A busy replica is asked for these several times a second: no `Path` is made for a pack, and no file is looked for twice."""
+    try:
+        files = set(os.listdir(directory))
+    except (FileNotFoundError, NotADirectoryError):
+        return []
     found = []
     graph_ns = _changed_ns(_graph_of(directory.parent))
-    for index in sorted(directory.glob("pack-*.idx")):
+    for name in sorted(
+        file.removesuffix(".idx") for file in files if file.startswith("pack-") and file.endswith(".idx")
+    ):
         try:
-            with index.open("rb") as file:
-                head = file.read(_NAMES_AT)
+            objects, pack = _count_in(f"{directory}/{name}.idx"), os.stat(f"{directory}/{name}.pack")
         except FileNotFoundError:
             continue
-        if len(head) < _NAMES_AT or not head.startswith(_MAGIC):
-            raise Corrupt("pack index is damaged", path=index.name)
-        kept = index.with_suffix(".keep").exists() or index.with_suffix(".promisor").exists()
-        try:
-            pack = index.with_suffix(".pack").stat()
-        except FileNotFoundError:
-            continue
-        objects = struct.unpack_from(">I", head, _COUNT_AT)[0]
-        found.append(PackFacts(index.stem, objects, kept, pack.st_size, pack.st_mtime_ns > graph_ns))
+        is_kept = f"{name}.keep" in files or f"{name}.promisor" in files
+        found.append(PackFacts(name, objects, is_kept, pack.st_size, pack.st_mtime_ns > graph_ns))
     return found
+
+
+def _count_in(index: str) -> int:
+    """How many objects an index names. Raises Corrupt."""
+    descriptor = os.open(index, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        head = os.read(descriptor, _NAMES_AT)
+    finally:
+        os.close(descriptor)
+    if len(head) < _NAMES_AT or not head.startswith(_MAGIC):
+        raise Corrupt("pack index is damaged", path=os.path.basename(index))
+    return int.from_bytes(head[_COUNT_AT:], "big")
 
 
 def _graph_of(objects: Path) -> Path:
