@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Corrupt, InvalidRequest, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import SYMBOLIC, Generation, NodeId, ObjectId, RefName, RefValue, RoundId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.record import Record
@@ -212,11 +212,22 @@ class Synchroniser:
     async def _recent_history(self, key: ReplicaKey, source: NodeId, goal: _Goal) -> Sequence[Round]:
         """Rounds that led to the goal, as far back as the peer tells: to recognise repetitions, and for other peers."""
         at = goal.state.generation
-        rounds = await self.peers.history(source, key, Generation(max(0, at - HISTORY_TAKEN)))
-        rounds = [known for known in rounds if known.generation <= at]
+        after = Generation(max(0, at - HISTORY_TAKEN))
+        if goal.missed and (known := await self._own_history(key, after, goal.missed[0])):
+            return [*known, *goal.missed]
+        rounds = await self.peers.history(source, key, after)
+        rounds = [one for one in rounds if one.generation <= at]
         if rounds and rounds[-1].round_id == goal.state.round_id:
             return rounds
         return goal.missed
+
+    async def _own_history(self, key: ReplicaKey, after: Generation, next_: Round) -> Sequence[Round]:
+        """This replica's rounds from a generation up to the base of `next_`; none where it has not got all of them."""
+        try:
+            known = await self.replicas.disk.reader.history(key, after, HISTORY_TAKEN)
+        except MeshError:
+            return ()
+        return known if known and known[-1].round_id == next_.base_round_id else ()
 
     async def _fetch(
         self, key: ReplicaKey, source: NodeId, object_format: str, wants: list[ObjectId], haves: list[ObjectId]
