@@ -53,6 +53,8 @@ REFERENCE_IDS_MAX: Final = 500_000
 """Ids in the sets that small pushes are held against; about 100 bytes each, most of them shared with the snapshots."""
 KEYS_PER_STEP: Final = 200
 """Replicas that one step of a listing finds: each may cost a few reads of the disk, and a step cannot be broken off."""
+STEP_PAUSE_S: Final = 0.04
+"""Between the steps of a listing for a pass over everything, which nobody waits for: a hundred thousand take half a minute."""
 FILLING: Final = "filling"
 """While this file stands beside a replica's state, a sync is going on: whatever the state says, it is generation 0."""
 
@@ -98,6 +100,8 @@ class ReplicaFiles:
             found += map(self._listed.setdefault, step, step)
             if len(step) < KEYS_PER_STEP:
                 break
+            if homes is None and not is_exact:
+                await asyncio.sleep(STEP_PAUSE_S)
         if homes is None and len(self._listed) > 2 * len(found):  # most of them have gone
             self._listed.clear()
         return found
