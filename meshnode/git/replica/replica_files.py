@@ -53,8 +53,8 @@ REFERENCE_IDS_MAX: Final = 500_000
 """Ids in the sets that small pushes are held against; about 100 bytes each, most of them shared with the snapshots."""
 KEYS_PER_STEP: Final = 200
 """Replicas that one step of a listing finds: each may cost a few reads of the disk, and a step cannot be broken off."""
-STEP_PAUSE_S: Final = 0.04
-"""Between the steps of a listing for a pass over everything, which nobody waits for: a hundred thousand take half a minute."""
+STEP_PAUSE_S: Final = 0.25
+"""Between the steps of a listing for a pass over everything, which nobody waits for: a hundred thousand take two minutes."""
 FILLING: Final = "filling"
 """While this file stands beside a replica's state, a sync is going on: whatever the state says, it is generation 0."""
 
