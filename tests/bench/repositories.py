@@ -34,8 +34,9 @@ AWAY_S: Final = 3_600
 READS: Final = 200
 CREATES: Final = 200
 IN_FLIGHT: Final = 16
-MOVING_S: Final = 120
-"""How long a removal is watched, from its first replica on."""
+MOVING_S: Final = 86_400
+LOOK_S: Final = 10
+"""Time between two looks at a removal."""
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
 TEMPLATE: Final = "many/template"
 
@@ -111,21 +112,27 @@ class _Measured:
 
             before = [read() for _ in range(READS)]
             cluster.meshnode("node", "remove", "n3")
-            wait_until(lambda: self._rejoined(4), deadline_s=LOOKED_S, what="the first replica has moved")
-            began, meanwhile, told = time.perf_counter(), [], []
-            while time.perf_counter() - began < MOVING_S and self._rejoined(4) < self._count + CREATES:
+            began, meanwhile, statuses, ends = time.perf_counter(), [], [], []
+            while any(node["node"] == "n3" for node in cluster.json("node", "list")):
+                assert time.perf_counter() - began < MOVING_S, "the removal does not end"
                 meanwhile += [read() for _ in range(READS // 10)]
-                told.append(cluster.json("cluster", "status")["moves"])
-                time.sleep(2)
+                statuses.append(self._seconds("cluster", "status"))
+                moves = cluster.json("cluster", "status")["moves"]
+                if moves and (moves["left_s"] or 0) > 0:
+                    ends.append(round(time.perf_counter() - began + moves["left_s"]))
+                time.sleep(LOOK_S / 10 if self._bench.is_quick else LOOK_S)
         took, moved = time.perf_counter() - began, self._rejoined(4)
-        left = f"{moved:,} moved, {told[-1]['left_s']} s said to be left; " if told else ""
-        self._add("a node is removed: time a replica", took / moved, "the same with any number", note=left)
-        self._add("`cluster status` meanwhile", self._seconds("cluster", "status"), "below 1 s")
+        said = ", ".join(f"{ends[len(ends) * tenths // 10]:,}" for tenths in (1, 5, 9)) if ends else "nothing"
+        note = f"{moved:,} in {took:,.0f} s; after a tenth, a half and nine tenths of it `cluster status` said {said}; "
+        self._add("a node is removed: time a replica", took / moved, "the same with any number", note=note)
         self._add(
-            "a read of one that rests meanwhile",
-            statistics.median(meanwhile or [read()]),
-            "no slower",
-            Series("before", before),
+            "`cluster status` meanwhile",
+            statistics.median(statuses),
+            "below 1 s",
+            note=f"at most {max(statuses):.1f} s; ",
+        )
+        self._add(
+            "a read of one that rests meanwhile", statistics.median(meanwhile), "no slower", Series("before", before)
         )
 
     def _rejoined(self, node: int) -> int:
