@@ -55,6 +55,9 @@ _ENTRIES: Final = "SELECT group_concat(hex(key) || ' ' || hex(value) || ' ' || r
 _FIND: Final = f"SELECT key, value, revision FROM entries WHERE {_IS_LIVE} AND key "  # noqa: S608 - constants
 _RANGE_FROM: Final = f"{_ENTRIES} ({_FIND} >= ?2 AND key < ?3 AND revision > ?4 ORDER BY key LIMIT ?5)"
 _RANGE_AFTER: Final = _RANGE_FROM.replace(">= ?2", "> ?2")
+_IS_AMONG_CHANGES: Final = "AND key IN (SELECT key FROM changes WHERE revision > ?4) AND revision > ?4"
+"""No index goes by revisions: without this, what was written since one is found by reading all that is below the prefix."""
+_IF_NOT_FORGOTTEN: Final = "SELECT CASE WHEN trimmed <= ?4 THEN coalesce(({}), '') END FROM state"
 
 _ENDED: Final = "FROM leases WHERE ends_at_ms <= ?1 OR ends_at_ms > ?1 + ttl_ms"
 _CHANGES: Final = (
@@ -131,7 +134,13 @@ class CatalogFile:
     def range(self, prefix: str, after: str, limit: int, since: int = 0) -> list[Entry]:
         """A page of entries below `prefix` and after `after`, written after the revision `since`."""
         statement = _RANGE_AFTER if after >= prefix else _RANGE_FROM
-        text = self._ask(statement, self._now_ms(), max(after, prefix), _prefix_end(prefix), since, limit)
+        values = (self._now_ms(), max(after, prefix), _prefix_end(prefix), since, limit)
+        text = None
+        if since:
+            among_changes = statement.replace("AND revision > ?4", _IS_AMONG_CHANGES)
+            text = self._ask(_IF_NOT_FORGOTTEN.format(among_changes), *values)
+        if text is None:
+            text = self._ask(statement, *values)
         return sorted(_parse_entries(text), key=attrgetter("key"))
 
     def changes(self, after_revision: int) -> Changes:

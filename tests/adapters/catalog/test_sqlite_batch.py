@@ -57,3 +57,23 @@ def test_a_batch_gives_what_its_transactions_give_one_by_one(tmp_path: Path, see
         alone.close_lease(lease)
         together.close_lease(lease)
         assert together.range("k/", "", 100) == alone.range("k/", "", 100)
+
+
+def test_what_was_written_since_a_revision_is_found_without_reading_the_rest_and_where_changes_are_forgotten(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("meshnode.catalog.sqlite_file.TRIM_EVERY", 1)
+    monkeypatch.setattr("meshnode.catalog.sqlite_file.CHANGES_MAX", 3)
+    with closing(CatalogFile.open(tmp_path / "catalog.db", 1_000)) as file:
+        file.transact([((), [Put(f"k/{page}/{number}", b"") for number in range(64)]) for page in range(32)])
+        before = file.revision()
+        file.transact([((), [Put(key, b"new")]) for key in ("k/z", "k/0/1", "l/1", "k/a")])
+        file.transact([((), [Delete("k/a")])])
+        steps = []
+        file._connection.set_progress_handler(lambda: steps.append(1), 100)
+        for since, keys, is_kept in [(0, ["k/0/1", "k/z"], False), (1, ["k/0/1"], False), (2, [], True)]:
+            steps.clear()
+            assert [entry.key for entry in file.range("k/", "", 10, before + since)] == keys
+            assert (len(steps) < 10) is is_kept
+        file.transact([((), [Put("k/b", b""), Put("k/c", b""), Put("k/d", b"")])])
+        assert [entry.key for entry in file.range("k/", "k/b", 1, before + 5)] == ["k/c"]
