@@ -31,6 +31,8 @@ LOOKED_S: Final = 7_200
 MISSED: Final = 100
 AWAY_S: Final = 3_600
 """How long a node stays away from the largest cluster; from the others, until the two that stay have rested."""
+READ_ONCE_S: Final = 150
+"""After so long a node has read all records and listed all replicas of the largest cluster, as it does after each start."""
 READS: Final = 200
 CREATES: Final = 200
 IN_FLIGHT: Final = 16
@@ -84,7 +86,12 @@ class _Measured:
         self._add("kill -9 until ready", self._restart(lambda: cluster.kill(3)), "below 5 s")
         with BenchClient(cluster.data) as client:
             self._heal(self._miss(client, names, "refs/heads/missed"), "at once")
-            self._add(f"one create, {IN_FLIGHT} in flight", client.run(_create(client)), "below 10 ms")
+            what = f"one create, {IN_FLIGHT} in flight"
+            self._add(f"{what}, just after the starts", client.run(_create(client, "first")), "below 10 ms")
+            time.sleep(READ_ONCE_S * self._count / COUNTS[-1])
+            later = [client.run(_create(client, f"later{number}")) for number in range(self._bench.rounds(7))]
+            note = f"{1000 * min(later):.1f} to {1000 * max(later):.1f} ms; "
+            self._add(f"{what}, after that", statistics.median(later), "below 10 ms", note=note)
 
     def rest(self, names: list[str], idle: Series) -> None:
         """Have the third node miss writes and stay away, while the others look at their replicas and come to rest."""
@@ -201,9 +208,9 @@ class _Measured:
         return _timed(lambda: self._cluster.start(3))
 
 
-async def _create(client: BenchClient) -> float:
+async def _create(client: BenchClient, folder: str) -> float:
     """Seconds for each repository."""
-    waiting = [f"new/r{number}" for number in range(CREATES)]
+    waiting = [f"{folder}/r{number}" for number in range(CREATES)]
 
     async def work() -> None:
         while waiting:
