@@ -108,11 +108,11 @@ class Participant:
         await self._forget_unvoted(opening.key, opening.round_id)
 
     async def vote(self, round_: Round) -> Vote:
-        """Decide on a round whose objects are in the quarantine; the coordinator's own vote comes here too."""
+        """Decide on a round whose objects are in the quarantine."""
         return await asyncio.shield(self.begin_vote(round_))
 
     def begin_vote(self, round_: Round) -> asyncio.Task[Vote]:
-        """`vote` as a task, which is not to be cancelled."""
+        """`vote` as a task, which is not to be cancelled; the coordinator's own vote comes here."""
         return self._replicas.spawn("participant-vote", self._vote(round_))
 
     def begin_whole(self, stage: StagePrepare) -> asyncio.Task[Vote]:
