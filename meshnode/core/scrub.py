@@ -62,17 +62,23 @@ _ID_BITS: Final = 48
 
 
 def in_turn(
-    own: NodeId, replicas: Iterable[ReplicaKey], interval_ms: int, after_ms: int
+    own: NodeId, replicas: Iterable[ReplicaKey], interval_ms: int, after_ms: int, until_ms: int
 ) -> list[tuple[int, ReplicaKey]]:
-    """When each replica is read next after a time, the first one first: once an interval, spread over it by the repositories' ids,
-    and not when another node reads its own.
+    """Which replica is read when between two times, the first one first, and the one that comes next after those.
+
+    Each is read once an interval, spread over it by the repositories' ids, and not when another node reads its own.
     """
-    moments = ((int(key.repository[: _ID_BITS // 4], 16) * interval_ms >> _ID_BITS, key) for key in replicas)
     first_ms = after_ms + 1 - (crc32(own.encode()) * interval_ms >> 32)
-    return sorted(
-        ((after_ms + 1 + (moment - first_ms) % interval_ms, key) for moment, key in moments),
-        key=lambda one: (one[0], one[1].repository),
-    )
+    turns: list[tuple[int, ReplicaKey]] = []
+    later: list[tuple[int, ReplicaKey]] = []
+    for key in replicas:
+        moment = int(key.repository[: _ID_BITS // 4], 16) * interval_ms >> _ID_BITS
+        turn = after_ms + 1 + (moment - first_ms) % interval_ms, key
+        if turn[0] < until_ms:
+            turns.append(turn)
+        elif not later or turn < later[0]:
+            later = [turn]
+    return sorted(turns, key=lambda one: (one[0], one[1].repository)) + later
 
 
 def judge_replica(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Collection, Container, Mapping, Sequence
 from dataclasses import field
 from typing import Protocol
 
@@ -104,7 +104,7 @@ class ReplicaStore(Protocol):
 
     async def list_replicas(
         self, homes: Container[PartitionId] | None = None, *, is_exact: bool = True
-    ) -> list[ReplicaKey]:
+    ) -> Collection[ReplicaKey]:
         """Every replica directory, or those of some homes; deleted ones that still hold objects for forks included.
 
         Without `is_exact` none of them is touched, and there may be keys that `load` finds nothing for: for passes that come

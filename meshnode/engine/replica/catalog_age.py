@@ -68,7 +68,7 @@ class CatalogAge:
         """
         behind: list[ReplicaState] = []
         unknown: list[ReplicaState] = []
-        keys = await self.disk.store.list_replicas()
+        keys = list(await self.disk.store.list_replicas())
         for start in range(0, len(keys), KEYS_AT_ONCE):
             began_ms = self.site.clock.monotonic_ms()
             loaded = await asyncio.gather(*map(self._load, keys[start : start + KEYS_AT_ONCE]))

@@ -8,10 +8,15 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
+from typing import Final
 
 from meshnode.base.errors import Corrupt, NotFound
+from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
 from meshnode.ports import Clock
+
+REPLICAS_MAX: Final = 10_000
+"""Replicas of which the last reader is remembered: more than a node serves while a copy waits to be dropped."""
 
 
 class Readers:
@@ -21,11 +26,11 @@ class Readers:
         self._clock = clock
         self._on_doubt = on_doubt
         self._reading: Counter[ReplicaKey] = Counter()
-        self._last_ms: dict[ReplicaKey, int] = {}
+        self._last_ms: LruCache[ReplicaKey, int] = LruCache(REPLICAS_MAX)
 
     def note(self, key: ReplicaKey) -> None:
         """Note that a reader is about to begin."""
-        self._last_ms[key] = self._clock.monotonic_ms()
+        self._last_ms.put(key, self._clock.monotonic_ms())
 
     async def counted(self, key: ReplicaKey, chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         """Pass the chunks on; whoever takes them is a reader until the end."""
@@ -44,9 +49,9 @@ class Readers:
             self.note(key)
 
     def quiet_since_ms(self, key: ReplicaKey) -> int | None:
-        """Monotonic time of the last reader's end, 0 for none ever; None while somebody reads."""
-        return None if self._reading[key] else self._last_ms.get(key, 0)
+        """Monotonic time of the last reader's end, 0 for none lately; None while somebody reads."""
+        return None if self._reading[key] else self._last_ms.peek(key) or 0
 
     def forget(self, key: ReplicaKey) -> None:
         """The replica is gone."""
-        self._last_ms.pop(key, None)
+        self._last_ms.drop(key)

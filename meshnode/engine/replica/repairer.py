@@ -113,10 +113,12 @@ class Repairer:
             )
             match plan.step:
                 case RepairStep.NOTHING:
-                    if self._own in at.partition.members:
-                        self._activity.note_consistent(key)
-                    else:
+                    if self._own not in at.partition.members:
                         self._on_left()
+                    elif state is None:
+                        self._activity.note_gone(key)
+                    else:
+                        self._activity.note_consistent(key)
                     return True
                 case RepairStep.EXCLUDE_SELF:
                     if await self._overtaken(key, at.record):

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from bisect import bisect_left
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -25,6 +24,7 @@ from meshnode.base.errors import (
     RepositoryNotFound,
 )
 from meshnode.base.ids import Generation, parse_repository_id
+from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ScrubSettings
 from meshnode.core.round import ReplicaKey
@@ -59,6 +59,8 @@ QUICK_REST_FACTOR: Final = 100
 """A hundredth of the time is enough for quick looks; with very many replicas a pass takes longer than its interval."""
 REPLICA_BYTES: Final = 10 << 20
 """What a replica counts for beside its size: a small one costs three git processes, and there may be very many."""
+RESTS_MAX: Final = 5_000
+"""Replicas of which the last deep look is remembered."""
 PROBLEMS_MAX: Final = 20
 """Complaints of git that a report names; one broken pack can make thousands."""
 
@@ -99,7 +101,7 @@ class Scrubber:
         self._lost_files = LostFiles(site=site, replicas=replicas, damaged=damaged, settings=settings)
         self._places = QueuedSemaphore(places=lambda: settings.slots, queue_max=lambda: QUEUE_MAX, limit="scrub.slots")
         self._running: dict[ReplicaKey, asyncio.Task[ScrubReport]] = {}
-        self._rests_until_ms: dict[ReplicaKey, int] = {}
+        self._rests_until_ms: LruCache[ReplicaKey, int] = LruCache(RESTS_MAX)
         """Until when a replica is not read in depth again for anybody's doubt, on the monotonic clock."""
 
     def start(self) -> None:
@@ -126,12 +128,12 @@ class Scrubber:
         if self._activity.is_damaged(key) or key in self._running or not self._may_look(key):
             return
         log.warning("replica_doubted", extra={"repository": key.repository, "reason": reason})
-        self._rests_until_ms[key] = self._clock.monotonic_ms() + RETRY_AFTER_MS  # or until it was looked at
+        self._rests_until_ms.put(key, self._clock.monotonic_ms() + RETRY_AFTER_MS)  # or until it was looked at
         self._supervisor.spawn("scrub-doubted", self._scrub_quietly(key, is_deep=True, is_paced=False))
 
     def _may_look(self, key: ReplicaKey) -> bool:
         """Whether the last deep look that nobody had asked for is long enough ago, measured by how long it took."""
-        return self._clock.monotonic_ms() >= self._rests_until_ms.get(key, 0)
+        return self._clock.monotonic_ms() >= (self._rests_until_ms.get(key) or 0)
 
     # ------------------------------------------------------------ the background
 
@@ -156,8 +158,7 @@ class Scrubber:
     async def _list_turns(self, interval_ms: int, done_ms: int, *, until_ms: int) -> list[tuple[int, ReplicaKey]]:
         """Who is read when, up to a time, and the first one after it, which is waited for until the list is made anew."""
         keys = await self._replicas.disk.store.list_replicas(is_exact=False) if interval_ms else []
-        turns = await in_background(len(keys), in_turn, self._own, keys, interval_ms, done_ms)
-        return turns[: bisect_left(turns, until_ms, key=lambda turn: turn[0]) + 1]
+        return await in_background(len(keys), in_turn, self._own, keys, interval_ms, done_ms, until_ms)
 
     async def _look_forever(self) -> None:
         """Look at every replica quickly, again and again."""
@@ -196,7 +197,7 @@ class Scrubber:
         finally:
             if is_deep:
                 now_ms = self._clock.monotonic_ms()
-                self._rests_until_ms[key] = now_ms + REST_FACTOR * (now_ms - began_ms)
+                self._rests_until_ms.put(key, now_ms + REST_FACTOR * (now_ms - began_ms))
         if is_deep and is_paced:
             due_ms = lambda: max(1, read_bytes * 1_000 // self._settings.bytes_per_s_max)  # noqa: E731
             await elapse(self._clock, due_ms, since_ms=began_ms)

@@ -16,12 +16,13 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import field
 from typing import Final
 
 from meshnode.base.errors import Corrupt, MeshError, Overloaded, ReplicaBehind, RepositoryNotFound
+from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import UpkeepSettings
 from meshnode.core.keys import upkeep_key
@@ -51,6 +52,7 @@ TURN_RETRY_MS: Final = (250, 500, 1_000, 2_000, 5_000, 10_000)
 ASKED_PACKS_MIN: Final = 2
 """Packs that are enough to make one of them where somebody asks for it."""
 WAITING_MAX: Final = 64
+SEEN_MAX: Final = 10_000
 LIGHT_BYTES: Final = 64 << 20
 """A combination of less is over in a second or two."""
 LIGHT_PLACES: Final = 2
@@ -81,8 +83,8 @@ class Upkeeper:
     """Has a replica looked at whose packs git could not read."""
     _new: Counter[ReplicaKey] = field(default_factory=Counter, init=False)
     """Packs that came in since the last look."""
-    _seen: Counter[ReplicaKey] = field(default_factory=Counter, init=False)
-    """Packs that the last look found, or left."""
+    _seen: LruCache[ReplicaKey, int] = field(default_factory=lambda: LruCache(SEEN_MAX), init=False)
+    """Packs that the last look found, or left; one that is forgotten has the next pack looked at."""
     _postponed: set[ReplicaKey] = field(default_factory=set, init=False)
     """Replicas whose last look led to nothing: no turn, no room, a repair."""
     _waiting: set[ReplicaKey] = field(default_factory=set, init=False)
@@ -113,12 +115,13 @@ class Upkeeper:
         self._new[key] += 1
         if key in self._flooded:
             self._flooded[key] = True
-        if (is_everything or key not in self._seen) and self.settings.interval_ms:
-            self._seen[key] = 0
+        seen = self._seen.get(key)
+        if (is_everything or seen is None) and self.settings.interval_ms:
+            self._seen.put(key, 0)
             del self._new[key]
             self.site.supervisor.spawn("upkeep-first", self._keep_up(key))
             return
-        packs, packs_min = self._seen[key] + self._new[key], self._packs_min()
+        packs, packs_min = (seen or 0) + self._new[key], self._packs_min()
         if packs < packs_min or self._new[key] < packs_min // LOOKS or not self.settings.interval_ms:
             return
         if key not in self._waiting or is_urgent(packs, packs_min):
@@ -159,7 +162,7 @@ class Upkeeper:
             due_ms, packs_min = now_ms + ALL_MS, self.settings.packs_min
             await self._look_at(keys, rest_factor(REST_FACTOR, len(keys)))
 
-    async def _look_at(self, keys: list[ReplicaKey], factor: int) -> None:
+    async def _look_at(self, keys: Iterable[ReplicaKey], factor: int) -> None:
         for key in keys:
             since_ms = self.site.clock.monotonic_ms()
             self._new.pop(key, None)
@@ -226,7 +229,7 @@ class Upkeeper:
             raise ReplicaBehind("this replica is being repaired", node=self.site.own)
         await self.replicas.ready(key)
         packs = await self.upkeep.packs(key)
-        self._seen[key] = len(packs)
+        self._seen.put(key, len(packs))
         if is_graph_due(packs):
             self._since_graph[key] = GRAPH_PACKS
         running = self._busy.get(key, [])
@@ -247,7 +250,7 @@ class Upkeeper:
             self._busy[key].remove(chosen)
             if not self._busy[key]:
                 del self._busy[key]
-        self._seen[key] = report.packs_after
+        self._seen.put(key, report.packs_after)
         self._since_graph[key] += report.removed
         log.info(
             "packs_combined",

@@ -64,7 +64,7 @@ class GitLastCommits:
         self._objects = objects
         self._trees = trees
         self._known: LruCache[tuple[ReplicaKey, TreePath, ObjectId], Mapping[bytes, ObjectId]] = LruCache(
-            KNOWN_ENTRIES_MAX, weigh=lambda _, found: len(found)
+            KNOWN_ENTRIES_MAX, weigh=lambda _, found: 2 + len(found)
         )
         """What was found for directories at commits: true for ever. A search that comes to one of them has its answer, and a
         branch that moved on comes to what was its tip after a few commits."""

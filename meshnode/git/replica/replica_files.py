@@ -11,7 +11,7 @@ import fcntl
 import logging
 import os
 import weakref
-from collections.abc import AsyncIterator, Callable, Container
+from collections.abc import AsyncIterator, Callable, Collection, Container
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from itertools import islice
@@ -36,7 +36,8 @@ from meshnode.git.process.orphans import end_orphans
 from meshnode.git.replica.history import History
 from meshnode.git.replica.journal import drop_record, read_journal
 from meshnode.git.replica.last_run import LastRunNotes
-from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
+from meshnode.git.replica.packed_keys import PackedKeys
+from meshnode.git.replica.snapshot import SNAPSHOTS_MAX, SnapshotCache, snapshot_of
 from meshnode.git.replica.state import decode_state, in_journal_order, state_after
 from meshnode.git.replica.stores import Step
 from meshnode.git.replica.transaction import read_disk
@@ -78,33 +79,29 @@ class ReplicaFiles:
         self._replication = replication
         self._states: LruCache[ReplicaKey, ReplicaState] = LruCache(STATES_KEPT)
         self._reference_ids: LruCache[ReplicaKey, tuple[RefsSnapshot, frozenset[str]]] = LruCache(
-            REFERENCE_IDS_MAX, weigh=lambda _, kept: min(len(kept[1]), REFERENCE_IDS_MAX)
+            REFERENCE_IDS_MAX, weigh=lambda _, kept: min(len(kept[1]), REFERENCE_IDS_MAX), entries_max=SNAPSHOTS_MAX
         )
         self._locks: WeakValueDictionary[ReplicaKey | PartitionId, asyncio.Lock] = WeakValueDictionary()
         self._alone: tuple[PartitionId | None, set[str]] = None, set()
         self._listing = asyncio.Lock()
-        self._listed: dict[ReplicaKey, ReplicaKey] = {}
-        """Keys that were listed, so that lists share them: each pass over very many replicas keeps its list for days."""
 
-    async def list_keys(self, homes: Container[PartitionId] | None, *, is_exact: bool) -> list[ReplicaKey]:
+    async def list_keys(self, homes: Container[PartitionId] | None, *, is_exact: bool) -> Collection[ReplicaKey]:
         """List replicas as `Layout.walk_keys`, a step at a time.
 
         Very many take minutes on a cold disk. So all listings together have one thread, the others being for writes, and a
         node that stops waits for one step.
         """
         walk = self.layout.walk_keys(homes, is_exact=is_exact)
-        found: list[ReplicaKey] = []
+        is_for_pass = homes is None and not is_exact
+        found: PackedKeys | list[ReplicaKey] = PackedKeys() if is_for_pass else []
         while True:
             async with self._listing:
                 step = await on_disk(lambda: list(islice(walk, KEYS_PER_STEP)))
-            found += map(self._listed.setdefault, step, step)
+            found.extend(step)
             if len(step) < KEYS_PER_STEP:
-                break
-            if homes is None and not is_exact:
+                return found
+            if is_for_pass:
                 await asyncio.sleep(STEP_PAUSE_S)
-        if homes is None and len(self._listed) > 2 * len(found):  # most of them have gone
-            self._listed.clear()
-        return found
 
     def lock(self, of: ReplicaKey | PartitionId) -> asyncio.Lock:
         """The lock of a replica's files, or of a partition's alternates: taken last, no other lock is taken under it."""

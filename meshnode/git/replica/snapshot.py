@@ -17,6 +17,8 @@ from meshnode.ports import RefsSnapshot
 
 CACHED_REFS_MAX: Final = 2_000_000
 """References kept in memory over all snapshots; about 300 bytes each, so 600 MB at the worst."""
+SNAPSHOTS_MAX: Final = 5_000
+"""Snapshots kept in memory: the smallest takes a kilobyte, and a move or a backup reads those of all replicas."""
 
 _SORT_AGAIN: Final = 64
 """Edits from which on sorting the names again is cheaper than inserting each."""
@@ -83,4 +85,6 @@ class SnapshotCache(LruCache[ReplicaKey, RefsSnapshot]):
     """Snapshots of the replicas used last; at most `refs_max` references in all, but always the newest one."""
 
     def __init__(self, refs_max: int = CACHED_REFS_MAX) -> None:
-        super().__init__(refs_max, weigh=lambda _, snapshot: min(len(snapshot.refs), refs_max))
+        super().__init__(
+            refs_max, weigh=lambda _, snapshot: min(len(snapshot.refs), refs_max), entries_max=SNAPSHOTS_MAX
+        )

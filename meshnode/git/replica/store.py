@@ -138,7 +138,7 @@ class GitReplicaStore:
 
     async def list_replicas(
         self, homes: Container[PartitionId] | None = None, *, is_exact: bool = True
-    ) -> list[ReplicaKey]:
+    ) -> Collection[ReplicaKey]:
         """Every replica, or those of some homes, in order of partition and id."""
         return await self._replicas.list_keys(homes, is_exact=is_exact)
 
@@ -293,8 +293,7 @@ class GitReplicaStore:
         await on_disk(write_tombstone, self._layout, state_after(state, round_))
         async with self._replicas.lock(key.home):
             removed = await on_disk(remove_deleted, self._replicas, key)
-        for one in removed:
-            self._replicas.forget(one)
+        self._note_removed(removed)
         if removed:
             self._step(APPLY_REMOVED)
             return state_of_deleted(round_)
@@ -363,7 +362,7 @@ class GitReplicaStore:
             if await self._replicas.has_dependents(key):
                 return False
             await on_disk(remove_replica, self._layout, key)
-            self._replicas.forget(key)
+            self._note_removed([key])
             return True
 
     async def _mend(self, key: ReplicaKey) -> list[str]:
@@ -387,8 +386,12 @@ class GitReplicaStore:
             if state is not None and state.is_deleted:
                 async with self._replicas.lock(key.home):
                     removed = await on_disk(remove_deleted, self._replicas, key)
-                for one in removed:
-                    self._replicas.forget(one)
+                self._note_removed(removed)
+
+    def _note_removed(self, keys: Collection[ReplicaKey]) -> None:
+        for key in keys:
+            self._replicas.forget(key)
+        self._tidied.difference_update(keys)
 
     def _sweep(self, key: ReplicaKey, in_use: Collection[Path], *, has_journal: bool) -> None:
         if has_journal:

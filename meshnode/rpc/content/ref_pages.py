@@ -26,6 +26,7 @@ from meshnode.wire.refs import reference_message
 
 PAGE_BYTES_MAX: Final = 3 << 20
 """gRPC's clients take 4 MiB unless they are told otherwise: long names make a page shorter, not an error."""
+REPOSITORIES_KEPT_MAX: Final = 1_000
 REFS_KEPT_MAX: Final = 1_000_000
 """Encoded references kept over all repositories; about 200 bytes each."""
 SLICE: Final = 2_000
@@ -71,7 +72,7 @@ class RefPages:
 
     def __init__(self, *, refs_kept_max: int = REFS_KEPT_MAX) -> None:
         self._kept: LruCache[ReplicaKey, EncodedRefs] = LruCache(
-            refs_kept_max, weigh=lambda _, encoded: len(encoded.elements)
+            refs_kept_max, weigh=lambda _, encoded: len(encoded.elements), entries_max=REPOSITORIES_KEPT_MAX
         )
         self._encoding = asyncio.Lock()
 

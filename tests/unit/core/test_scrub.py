@@ -121,18 +121,24 @@ def test_the_last_replica_believed_in_is_never_taken_out() -> None:
     assert may_be_taken_out(N2, alone, PARTITION)
 
 
+NEVER = 1 << 60
+
+
 def test_each_replica_is_read_once_an_interval_at_its_own_time() -> None:
     keys = [ReplicaKey(PartitionId(0), RepositoryId(f"{number:02x}" + "0" * 30)) for number in range(0, 256, 32)]
     interval = 800
-    first = in_turn(N1, keys, interval, 1_000_000)
+    first = in_turn(N1, keys, interval, 1_000_000, NEVER)
     gaps = [after - before for (before, _), (after, _) in itertools.pairwise(first)]
     assert gaps == [100] * 7
     assert {key for _, key in first} == set(keys)
     for after in (0, 1, 350, 799, 800):
-        again = in_turn(N1, keys, interval, 1_000_000 + after)
+        again = in_turn(N1, keys, interval, 1_000_000 + after, NEVER)
         assert all(0 < due - 1_000_000 - after <= interval for due, _ in again)
         assert {(due % interval, key) for due, key in again} == {(due % interval, key) for due, key in first}, (
             "a restart moves none"
         )
-    assert dict(map(reversed, first)) != dict(map(reversed, in_turn(N2, keys, interval, 1_000_000))), "nor with others"
-    assert in_turn(N1, [], interval, 5) == []
+    assert dict(map(reversed, first)) != dict(map(reversed, in_turn(N2, keys, interval, 1_000_000, NEVER))), (
+        "nor with others"
+    )
+    assert in_turn(N1, [], interval, 5, NEVER) == []
+    assert in_turn(N1, keys[::-1], interval, 1_000_000, first[3][0]) == first[:4], "one more, which is waited for"

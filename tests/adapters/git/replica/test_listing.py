@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import pickle
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -11,7 +13,7 @@ import pytest
 from meshnode.base.ids import PartitionId, RepositoryId
 from meshnode.core.round import ReplicaKey
 from meshnode.git.process.command import GitCommands
-from meshnode.git.replica.replica_files import KEYS_PER_STEP
+from meshnode.git.replica.replica_files import KEYS_PER_STEP, STEP_PAUSE_S
 from meshnode.git.replica.store import open_stores
 
 
@@ -42,7 +44,17 @@ async def test_listings_at_once_each_have_everything(tmp_path: Path, count: int)
     store, keys = filled(tmp_path, count)
     first, second = await asyncio.gather(store.list_replicas(), store.list_replicas())
     assert first == second == keys
-    assert all(one is other for one, other in zip(first, second, strict=True)), "and share their memory"
+
+
+async def test_the_list_of_a_pass_over_everything_is_made_slowly_and_takes_little_memory(tmp_path: Path) -> None:
+    store, keys = filled(tmp_path, 2 * KEYS_PER_STEP + 1)
+    began = time.monotonic()
+    listed = await store.list_replicas(is_exact=False)
+    assert time.monotonic() - began >= 2 * STEP_PAUSE_S * 0.9
+    assert (len(listed), list(listed), list(listed)) == (len(keys), keys, keys)
+    assert keys[-1] in listed
+    assert keys[-1]._replace(home=0) not in listed
+    assert len(pickle.dumps(listed)) < 20 * len(keys)
 
 
 async def test_listings_on_a_slow_disk_leave_threads_to_others_and_end_with_the_step_they_are_at(
@@ -66,4 +78,4 @@ async def test_a_listing_that_need_not_be_exact_looks_into_no_replica(tmp_path: 
     (tmp_path / f"repositories/0/{keys[1].repository}/mesh/state.json").unlink()
     (tmp_path / "repositories/0/lost+found").mkdir()
     assert await store.list_replicas() == [keys[0], keys[2]]
-    assert await store.list_replicas(is_exact=False) == keys
+    assert list(await store.list_replicas(is_exact=False)) == keys

@@ -20,7 +20,7 @@ from meshnode.git.disk.files import disk_errors, on_disk, write_durable
 from meshnode.git.disk.threads import finish_once_begun
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.pack_writer import write_pack
-from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
+from meshnode.git.replica.snapshot import SNAPSHOTS_MAX, SnapshotCache, snapshot_of
 from meshnode.git.replica.store import open_stores
 from meshnode.git.replica.stores import APPLY_OBJECTS, APPLY_REFS, PREPARE_OBJECTS
 from tests.contract.replica_fixtures import (
@@ -321,6 +321,14 @@ def test_snapshots_in_memory_are_bounded_by_their_references() -> None:
     cache.drop(keys[0])
     cache.put(keys[1], two)
     assert [cache.get(key) is not None for key in keys] == [False, True, True]
+
+
+def test_snapshots_of_very_many_small_replicas_are_bounded_by_their_number() -> None:
+    cache, one = SnapshotCache(), snapshot_of(1, {HEAD: symbolic(MAIN)}, {}, "sha1")
+    keys = [KEY._replace(repository=f"{number:032x}") for number in range(SNAPSHOTS_MAX + 1)]
+    for key in keys:
+        cache.put(key, one)
+    assert [key for key in keys if cache.get(key) is None] == keys[:1]
 
 
 async def test_opening_again_throws_quarantines_and_the_trash_away(git_disk: GitTestDisk) -> None:
