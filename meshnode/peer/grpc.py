@@ -146,7 +146,7 @@ class GrpcPeers:
                 raise InvalidRequest("history ends within a round")
         return rounds
 
-    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot]:
+    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
         """State and references of the peer's replica at one generation."""
         request = pb.ReadSnapshotRequest(key=key_message(key)).SerializeToString()
         assembler = SnapshotAssembler(key)
@@ -155,7 +155,10 @@ class GrpcPeers:
                 with _believing(node):
                     assembler.add(parse(pb.ReadSnapshotResponse, body))
         with _believing(node):
-            return await in_background(assembler.size, assembler.finish)
+            history = assembler.history()
+            for base, round_ in enumerate(history):
+                _check_next(round_, key, Generation(base))
+            return *await in_background(assembler.size, assembler.finish), history
 
     async def fetch_objects(
         self, node: NodeId, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]

@@ -106,7 +106,7 @@ class MemoryPeers:
         """Applied rounds of the peer after a generation."""
         return await self._answered(node, self._target(node).history(key, after))
 
-    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot]:
+    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
         """State and references of the peer's replica."""
         return await self._answered(node, self._target(node).snapshot(key))
 

@@ -119,8 +119,8 @@ class Peers(Protocol):
         """`ReplicaReader.history` of the peer, the next rounds that fit in one answer."""
         ...
 
-    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot]:
-        """State and references of the peer's replica at one generation."""
+    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+        """State and references of the peer's replica at one generation, and perhaps its rounds from the first one on."""
         ...
 
     def fetch_objects(
@@ -165,8 +165,11 @@ class Replication(Protocol):
         """Applied rounds after a generation, without a gap."""
         ...
 
-    async def snapshot(self, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot]:
-        """State and references at one generation. Raises ReplicaBehind where this replica is not consistent."""
+    async def snapshot(self, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+        """State and references at one generation, and all its rounds where they are few.
+
+        Raises ReplicaBehind where this replica is not consistent.
+        """
         ...
 
     def fetch_objects(

@@ -8,7 +8,7 @@ can never become a replica.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Final
 
@@ -30,12 +30,13 @@ from meshnode.base.ids import (
     parse_round_id,
 )
 from meshnode.core import refs as core_refs
-from meshnode.core.round import ReplicaKey
+from meshnode.core.round import ReplicaKey, Round
 from meshnode.ports import RefsSnapshot, ReplicaDescription, ReplicaState
 from meshnode.v1 import replication_pb2
 from meshnode.wire.reads import generation_of
-from meshnode.wire.rounds import optional_round_id
+from meshnode.wire.rounds import EDITS_PER_MESSAGE, RoundAssembler, optional_round_id, round_messages
 
+HISTORY_BYTES_MAX: Final = 64 << 10
 REFS_PER_MESSAGE: Final = 5_000
 REFS_MAX: Final = 5_000_000
 """Most references of a replica, about 1 GB of names and values in memory: far above what Git itself handles well."""
@@ -87,8 +88,10 @@ def description_of(message: replication_pb2.DescribeReplicaResponse, node: NodeI
     )
 
 
-def snapshot_messages(state: ReplicaState, snapshot: RefsSnapshot) -> Iterator[replication_pb2.ReadSnapshotResponse]:
-    """Yield a replica's state and references; the first message carries the state."""
+def snapshot_messages(
+    state: ReplicaState, snapshot: RefsSnapshot, history: Sequence[Round] = ()
+) -> Iterator[replication_pb2.ReadSnapshotResponse]:
+    """Yield a replica's state and references; the first message carries the state, and the history where that is small."""
     message = replication_pb2.ReadSnapshotResponse(
         generation=state.generation,
         round_id=state.round_id or "",
@@ -97,6 +100,7 @@ def snapshot_messages(state: ReplicaState, snapshot: RefsSnapshot) -> Iterator[r
         object_format=state.object_format,
         deleted=state.is_deleted,
         fork_parent=state.fork_parent or "",
+        history=_small_history(history),
     )
     names = iter(snapshot.refs.items())
     while True:
@@ -109,6 +113,13 @@ def snapshot_messages(state: ReplicaState, snapshot: RefsSnapshot) -> Iterator[r
         if len(piece) < REFS_PER_MESSAGE:
             return
         message = replication_pb2.ReadSnapshotResponse()
+
+
+def _small_history(history: Sequence[Round]) -> list[replication_pb2.Round]:
+    if sum(len(one.edits) for one in history) > EDITS_PER_MESSAGE:
+        return []
+    messages = [message for one in history for message, _ in round_messages(one)]
+    return messages if sum(message.ByteSize() for message in messages) <= HISTORY_BYTES_MAX else []
 
 
 class SnapshotAssembler:
@@ -139,6 +150,11 @@ class SnapshotAssembler:
             self._refs[name] = parse_ref_value(ref.value)
             if ref.peeled:
                 self._peeled[name] = parse_object_id(ref.peeled)
+
+    def history(self) -> list[Round]:
+        """The rounds that came with the first message. Raises InvalidRequest."""
+        messages = () if self._first is None else self._first.history
+        return [round_ for one in messages if (round_ := RoundAssembler().add(one, is_complete=True)) is not None]
 
     def finish(self) -> tuple[ReplicaState, RefsSnapshot]:
         """The state and its references.

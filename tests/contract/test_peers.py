@@ -14,6 +14,7 @@ from meshnode.base.errors import Corrupt, MeshError, PeerUnavailable, ReplicaBeh
 from meshnode.base.ids import Generation, NodeId, RefsDigest, RoundId
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.nodes import Node
+from meshnode.core.round import WriteKind
 from meshnode.peer.grpc import ROUNDS_MAX, GrpcPeers, PeerTimeouts
 from meshnode.peer.memory import MemoryPeers
 from meshnode.ports import (
@@ -181,9 +182,9 @@ async def test_history_comes_back_equal_whatever_its_length(world: World) -> Non
 
 async def test_snapshot_comes_back_equal(world: World) -> None:
     world.replication.refs = some_snapshot(12_000)
-    state, snapshot = await world.peers.snapshot(N2, KEY)
-    assert state == state_of(world.replication.refs)
-    assert snapshot == world.replication.refs
+    first = replace(some_round(1), base_generation=Generation(0), base_round_id=None, kind=WriteKind.CREATE)
+    world.replication.first_rounds = [first]
+    assert await world.peers.snapshot(N2, KEY) == (state_of(world.replication.refs), world.replication.refs, [first])
 
 
 async def test_objects_come_as_a_stream(world: World) -> None:

@@ -203,7 +203,7 @@ class SimPeers:
         """Applied rounds of the peer after a generation."""
         return await self.call(node, lambda engine: engine.participant.history(key, after))
 
-    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot]:
+    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
         """State and references of the peer's replica."""
         return await self.call(node, lambda engine: engine.participant.snapshot(key))
 

@@ -39,6 +39,8 @@ from meshnode.ports import (
 
 log = logging.getLogger("meshnode.engine")
 
+SHORT_HISTORY: Final = 32
+"""Rounds that go along with a snapshot: for a repository so small a second call would be a quarter of the work."""
 HISTORY_PAGE: Final = 200
 
 
@@ -293,8 +295,8 @@ class Participant:
         await self._make_current(key)
         return await self._replicas.disk.reader.history(key, after, HISTORY_PAGE)
 
-    async def snapshot(self, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot]:
-        """State and references at one generation."""
+    async def snapshot(self, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+        """State and references at one generation, and all its rounds where they are few."""
         await self._make_current(key)
         async with self._replicas.locks.hold(key):
             state = await self._replicas.load(key)
@@ -305,7 +307,11 @@ class Participant:
             snapshot = await self._replicas.disk.reader.snapshot(key)
         if snapshot.generation != state.generation:
             raise Corrupt("snapshot and state are at different generations", repository=key.repository)
-        return state, snapshot
+        history: list[Round] = []
+        if state.generation <= SHORT_HISTORY:
+            with suppress(MeshError):  # whoever asks for it by itself is told
+                history = await self._replicas.disk.reader.history(key, Generation(0), state.generation)
+        return state, snapshot, history
 
     async def fetch_objects(
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]

@@ -46,6 +46,8 @@ class _Goal:
     news: Collection[RefValue]
     missed: Sequence[Round] = ()
     """The rounds between this replica and the goal, where they are known."""
+    told: Sequence[Round] = ()
+    """The rounds that the peer has told of by itself."""
 
 
 class NotWholeError(Exception):
@@ -134,7 +136,7 @@ class Synchroniser:
     async def _full_sync(self, key: ReplicaKey, source: NodeId, on_phase: Callable[[str], None]) -> None:
         on_phase("repairing: reading references")
         with self.meter.repair_phase("read"):
-            state, snapshot = await self.peers.snapshot(source, key)
+            state, snapshot, history = await self.peers.snapshot(source, key)
         if state.key != key:
             raise Corrupt("the peer described another repository", peer=source)
         on_phase("repairing: fetching objects")
@@ -149,7 +151,7 @@ class Synchroniser:
         )
         here = await self.replicas.disk.store.load(key)
         local = None if here is None or not here.generation else await self._local_snapshot(key)
-        goal = _Goal(replace(state, prepared=()), snapshot.refs, set(snapshot.refs.values()))
+        goal = _Goal(replace(state, prepared=()), snapshot.refs, set(snapshot.refs.values()), told=history)
         await self._transfer(key, source, goal, local)
 
     async def _local_snapshot(self, key: ReplicaKey) -> RefsSnapshot | None:
@@ -215,7 +217,7 @@ class Synchroniser:
         after = Generation(max(0, at - HISTORY_TAKEN))
         if goal.missed and (known := await self._own_history(key, after, goal.missed[0])):
             return [*known, *goal.missed]
-        rounds = await self.peers.history(source, key, after)
+        rounds = goal.told or await self.peers.history(source, key, after)
         rounds = [one for one in rounds if one.generation <= at]
         if rounds and rounds[-1].round_id == goal.state.round_id:
             return rounds

@@ -74,8 +74,7 @@ class ReplicationServicer:
     async def read_snapshot(self, requests: AsyncIterator[pb.ReadSnapshotRequest], call: Call) -> AsyncIterator[Answer]:
         """State and references at one generation."""
         request = await first_message(requests)
-        state, snapshot = await self._replication.snapshot(_key(request.key, call))
-        for message in snapshot_messages(state, snapshot):
+        for message in snapshot_messages(*await self._replication.snapshot(_key(request.key, call))):
             yield message
 
     async def fetch_objects(self, requests: AsyncIterator[pb.FetchObjectsRequest], call: Call) -> AsyncIterator[Answer]:

@@ -15,7 +15,7 @@ from meshnode.wire.replicas import (
     description_of,
     snapshot_messages,
 )
-from tests.unit.wire.samples import KEY, N2, ROUND_ID, some_snapshot, state_of
+from tests.unit.wire.samples import KEY, N2, ROUND_ID, some_round, some_snapshot, state_of
 
 DESCRIPTION = ReplicaDescription(
     node=N2,
@@ -39,6 +39,15 @@ def test_snapshot_of_any_size_comes_back_equal(branches: int) -> None:
     for message in snapshot_messages(state_of(snapshot), snapshot):
         assembler.add(ReadSnapshotResponse.FromString(message.SerializeToString()))
     assert assembler.finish() == (state_of(snapshot), snapshot)
+
+
+@pytest.mark.parametrize(("edits", "rounds", "is_told"), [(1, 32, True), (2_001, 1, False), (60, 32, False)])
+def test_a_history_goes_with_a_snapshot_where_it_is_small(edits: int, rounds: int, is_told: bool) -> None:
+    snapshot, history = some_snapshot(3), [some_round(edits)] * rounds
+    assembler = SnapshotAssembler(KEY)
+    for message in snapshot_messages(state_of(snapshot), snapshot, history):
+        assembler.add(ReadSnapshotResponse.FromString(message.SerializeToString()))
+    assert assembler.history() == (history if is_told else [])
 
 
 def test_snapshot_that_was_cut_is_corrupt() -> None:
