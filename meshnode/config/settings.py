@@ -244,6 +244,8 @@ class RebalanceSettings:
     """Partitions whose replicas are being filled at once; as many as one node repairs at once."""
     bytes_per_s_max: int = 50 << 20
     """Average rate at which this node takes in what fills it; half of what a slow network gives. 0: no bound."""
+    replicas_per_s_max: int = 30
+    """New replicas that this node begins to fill in a second: small ones cost processor time at each node, not bytes. 0: no bound."""
     drop_after_ms: int = 10_000
     """How long nobody may have read a copy that has left its partition before it goes; longer than others take to
     hear of the change."""

@@ -76,6 +76,8 @@ class Synchroniser:
         """
         if state is not None and state.generation and await self._catch_up(key, source, state, on_phase):
             return
+        if state is None:
+            await self.pace.begin(key)
         await self._full_sync(key, source, on_phase)
 
     async def bury(self, key: ReplicaKey, record: Record) -> None:

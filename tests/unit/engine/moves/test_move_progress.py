@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from types import SimpleNamespace
 from typing import Any
+
+import pytest
 
 from meshnode.base.ids import NodeId, PartitionId
 from meshnode.config import RebalanceSettings
@@ -91,16 +94,18 @@ def test_time_left_goes_by_the_repositories_that_wait_and_not_by_the_rest_before
     run_virtual(story())
 
 
+def paced(own: NodeId, clock: VirtualClock, settings: RebalanceSettings) -> FillPace:
+    membership: Any = SimpleNamespace(partitions=lambda: {PARTITION: placed()})
+    records: Any = SimpleNamespace(partition_of=lambda key: key.home)
+    return FillPace(a_site(own, clock=clock), membership, records, settings)
+
+
 def filled(own: NodeId, bytes_per_s_max: int, chunks: int) -> int:
     """Milliseconds that so many chunks of 1 MiB take; n4 is joining, the others are replicas."""
 
     async def story() -> int:
         clock = VirtualClock()
-        membership: Any = SimpleNamespace(partitions=lambda: {PARTITION: placed()})
-        records: Any = SimpleNamespace(partition_of=lambda key: key.home)
-        pace = FillPace(
-            a_site(own, clock=clock), membership, records, RebalanceSettings(bytes_per_s_max=bytes_per_s_max)
-        )
+        pace = paced(own, clock, RebalanceSettings(bytes_per_s_max=bytes_per_s_max))
         for _ in range(chunks):
             await pace.take(KEY, MIB)
         return clock.monotonic_ms()
@@ -115,6 +120,21 @@ def placed() -> Partition:
 def test_what_fills_a_joining_node_comes_in_at_a_bounded_rate() -> None:
     assert 9_900 <= filled(N4, 10 * MIB, 100) <= 10_000
     assert filled(N4, 0, 100) == 0, "no bound"
+
+
+@pytest.mark.parametrize(
+    ("own", "per_s", "count", "took_ms"), [(N4, 20, 101, 5_000), (N4, 1, 1, 0), (N4, 0, 9, 0), (N1, 1, 9, 0)]
+)
+def test_new_replicas_of_a_joining_node_are_begun_at_a_bounded_rate(
+    own: NodeId, per_s: int, count: int, took_ms: int
+) -> None:
+    async def story() -> int:
+        clock = VirtualClock()
+        pace = paced(own, clock, RebalanceSettings(replicas_per_s_max=per_s))
+        await asyncio.gather(*(pace.begin(KEY) for _ in range(count)))
+        return clock.monotonic_ms()
+
+    assert run_virtual(story()) == took_ms
 
 
 def test_repair_of_a_replica_is_never_held_back() -> None:
