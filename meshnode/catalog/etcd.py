@@ -10,12 +10,16 @@ from __future__ import annotations
 import random
 import secrets
 from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import aclosing
+from itertools import islice
 from typing import Any, Final
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, Forbidden, MeshError, NotFound, OutcomeUnknown
-from meshnode.catalog.checks import check_keys, check_range, check_transaction, check_ttl
+from meshnode.catalog.checks import KEYS_MAX, check_keys, check_range, check_transaction, check_ttl
+from meshnode.catalog.etcd_changes import replay_changes, scan_changes
 from meshnode.catalog.etcd_errors import AlreadyDone
 from meshnode.catalog.etcd_members import EtcdMembers, Method
+from meshnode.catalog.etcd_pages import EVERYTHING, EtcdPages, range_end
 from meshnode.catalog.etcd_room import FULL, is_applied, read_room, telling_put
 from meshnode.catalog.etcd_settings import read_etcd_settings
 from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
@@ -23,7 +27,6 @@ from meshnode.catalog.etcd_watch import watch_range
 from meshnode.config import CatalogSettings
 from meshnode.ports import Compare, Delete, Entry, Put, WatchEvent
 
-_RANGE: Final = Method("/etcdserverpb.KV/Range", pb.RangeResponse)
 _ANY_KEY: Final = "-"
 """Any key that the user may read; there need not be one."""
 _TXN: Final = Method("/etcdserverpb.KV/Txn", pb.TxnResponse)
@@ -32,7 +35,6 @@ _LEASE_REVOKE: Final = Method("/etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeR
 _LEASE_KEEP_ALIVE: Final = Method("/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse)
 """A stream in etcd's description; one message each way is a unary call to both ends."""
 
-_EVERYTHING: Final = b"\0"
 _shuffle: Final = random.SystemRandom().shuffle
 
 
@@ -42,6 +44,7 @@ class EtcdCatalog:
     def __init__(self, members: EtcdMembers, prefix: str) -> None:
         self._members = members
         self._prefix = prefix.encode()
+        self._pages = EtcdPages(members)
 
     @classmethod
     async def open(cls, settings: CatalogSettings, *, shuffle: Callable[[list[Any]], None] = _shuffle) -> EtcdCatalog:
@@ -79,14 +82,32 @@ class EtcdCatalog:
         start, end = self._range(prefix)
         if after and after >= prefix:
             start = self._key(after) + b"\0"
-        if end != _EVERYTHING and start >= end:
+        if end != EVERYTHING and start >= end:
             return []
-        request = pb.RangeRequest(key=start, range_end=end, limit=limit, min_mod_revision=since + 1 if since else 0)
-        answer = await self._members.ask(_RANGE, request)
-        entries = [self._entry(found) for found in answer.kvs]
+        if since:
+            entries = await self._written_since(self._key(prefix), start, limit, since)
+        else:
+            entries = [self._entry(found) for found in await self._pages.read(self._key(prefix), start, limit)]
         if not all(entry.key.startswith(prefix) for entry in entries):
             raise Corrupt("etcd answered for another range than was asked for", prefix=prefix)
         return entries
+
+    async def _written_since(self, prefix: bytes, start: bytes, limit: int, since: int) -> list[Entry]:
+        replayed = await replay_changes(self._members, self._range(""), since, await self.transact([], []) or 0)
+        if replayed is not None:
+            inside = (one for one in replayed if start <= one.key and one.key.startswith(prefix))
+            return [self._entry(found) for found in islice(inside, limit)]
+        entries: list[Entry] = []
+        keys: list[str] = []
+        async with aclosing(scan_changes(self._pages, prefix, start, since)) as changed:
+            async for found in changed:
+                keys.append(self._entry(found).key)
+                if len(keys) == min(KEYS_MAX, limit - len(entries)):
+                    entries += filter(None, await self.get(keys))
+                    keys.clear()
+                    if len(entries) == limit:
+                        break
+        return [*entries, *filter(None, await self.get(keys))]
 
     async def transact(self, compares: Sequence[Compare], writes: Sequence[Put | Delete]) -> int | None:
         """Apply all writes if all compares hold. See `ports.Catalog`."""
@@ -189,16 +210,10 @@ class EtcdCatalog:
     def _range(self, prefix: str) -> tuple[bytes, bytes]:
         """The half-open range of keys below `prefix`."""
         start = self._key(prefix)
-        return start or b"\0", _range_end(start)
+        return start or b"\0", range_end(start)
 
     def _entry(self, found: pb.KeyValue) -> Entry:
         try:
             return Entry(found.key[len(self._prefix) :].decode(), found.value, found.mod_revision)
         except UnicodeDecodeError as error:
             raise Corrupt("a key of the catalog is no text", key=ascii(found.key)[:200]) from error
-
-
-def _range_end(prefix: bytes) -> bytes:
-    """The first key after all that start with `prefix`; etcd's word for "no end" where there is none."""
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes([stem[-1] + 1]) if stem else _EVERYTHING

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, Final
 
 import grpc
@@ -35,6 +35,8 @@ SILENCE_S: Final = 3.0
 """Silence after which another member is tried: well above a probe's answer on a loaded machine."""
 PAUSE_S: Final = (0.01, 0.05, 0.2, 0.5)
 """Pauses between streams that broke without an event in between; the last one repeats."""
+REPLAY_SILENCE_S: Final = 0.6
+"""Time without an event after which a replay is given up; etcd serves those who are behind every 0.1 s."""
 PICK_S: Final = 5.0
 BEHIND_MAX: Final = 6
 """Members in a row that may lag, over about two seconds, before the history itself must have gone back."""
@@ -106,6 +108,34 @@ async def watch_range(
                 case _:
                     members.suspect(member)
             await _pause(place)
+
+
+async def replay_range(
+    members: EtcdMembers, key: bytes, range_end: bytes, first: int, last: int
+) -> list[pb.Event] | None:
+    """The events of keys in [key, range_end) from revision `first` up to `last` at least.
+
+    None where one stream does not bring them: they are compacted, the member lags or fails, or `last` is of other keys.
+
+    Raises:
+        CatalogUnavailable: no member is connected.
+    """
+    loop = asyncio.get_running_loop()
+    metadata = await members.metadata(loop.time() + PICK_S)
+    member = await members.pick(loop.time() + PICK_S)
+    request = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=first)
+    events: list[pb.Event] = []
+    with suppress(_Broken, TimeoutError):
+        async with asyncio.timeout(REPLAY_SILENCE_S) as silence, aclosing(_stream(member, request, metadata)) as stream:
+            async for response in stream:
+                if response.canceled:
+                    break
+                if response.events:
+                    events += response.events
+                    if events[-1].kv.mod_revision >= last:
+                        return events
+                    silence.reschedule(loop.time() + REPLAY_SILENCE_S)
+    return None
 
 
 def _hints(response: pb.WatchResponse, place: _Place, prefix_bytes: int) -> list[WatchEvent]:

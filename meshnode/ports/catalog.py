@@ -66,7 +66,7 @@ class Catalog(Protocol):
     async def range(self, prefix: str, *, after: str = "", limit: int = 1000, since: int = 0) -> list[Entry]:
         """Read up to `limit` entries whose key starts with `prefix` and sorts after `after`, in key order.
 
-        `since`: only those that were written after this revision. The catalog looks at all of them for it.
+        `since`: only those that were written after this revision. Where that is long ago, the catalog looks at all of them for it.
         """
         ...
 
