@@ -57,6 +57,9 @@ class _Threads:
         return result
 
     def _serve(self) -> None:
+        # One that wakes is not to take the processor from the loop, whose interpreter it would only wait for: sched(7).
+        with suppress(OSError):
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
         while True:
             self._do(*self._jobs.get())
 
