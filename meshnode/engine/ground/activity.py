@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
 from meshnode.ports import Clock, RepairProgress, ReplicaTrouble, Trouble
 
@@ -13,6 +14,8 @@ SelfCheck = Callable[[], tuple[Sequence[str], Sequence[str]]]
 """What keeps others from working with this node, and what soon will; each with what to do. Quick: asked all the time."""
 
 BUSY_WRITES: Final = 20
+GONE_MAX: Final = 10_000
+"""Replicas that are remembered when they have gone: more than go while a message is on its way."""
 _LONG_MS: Final = 86_400_000
 """A time longer than anything that a draining node lets go on."""
 
@@ -30,6 +33,7 @@ class NodeActivity:
         self._work_counters: list[Callable[[], int]] = []
         self._repairs: dict[ReplicaKey, RepairProgress] = {}
         self._consistent_since: dict[ReplicaKey, int] = {}
+        self._gone: LruCache[ReplicaKey, bool] = LruCache(GONE_MAX)
         self._checks: list[SelfCheck] = []
         self._troubles: dict[tuple[ReplicaKey, Trouble], ReplicaTrouble] = {}
 
@@ -177,8 +181,14 @@ class NodeActivity:
         """Note that this is over. Idempotent."""
         self._troubles.pop((key, trouble), None)
 
+    def was_here(self, key: ReplicaKey) -> bool:
+        """Whether the replica is consistent, or was when it went a short while ago."""
+        return key in self._consistent_since or bool(self._gone.peek(key))
+
     def note_gone(self, key: ReplicaKey) -> None:
         """Note that this node has no replica any more, nor should it."""
+        if key in self._consistent_since:
+            self._gone.put(key, True)
         self.note_inconsistent(key)
         for trouble in Trouble:
             self.end_trouble(key, trouble)

@@ -180,7 +180,7 @@ class Replicas:
                         return Vote(kind=VoteKind.REFUSED, generation=generation, reason="an object is not here")
                     generation = (await self._apply(round_)).generation
                     if round_.kind is WriteKind.CREATE:
-                        if self.activity.consistent_since_ms(key):
+                        if self.activity.was_here(key):
                             self._on_repair(key, "created again by messages that came late")  # deleted since, perhaps
                         self.activity.note_consistent(key)
                     log.debug("round_applied", extra={"round": round_.round_id, "generation": generation})

@@ -267,7 +267,8 @@ class Sweeper:
         except MeshError:  # damaged, or not to be read: its repair finds out, and the others have theirs
             return False
         if state is None:
-            self._activity.note_inconsistent(key)
+            if record.state is RepositoryState.DELETED:
+                self._activity.note_gone(key)
             return record.state is RepositoryState.DELETED
         if state.generation > record.generation:
             if await self._age.judge(key, state, record) is Line.CATALOG_OLDER:
