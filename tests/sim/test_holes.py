@@ -23,6 +23,7 @@ from meshnode.core.keys import PARTITIONS, RECORDS, name_key, partition_key, rec
 from meshnode.core.record import RepositoryState
 from meshnode.core.refs import RefEdit, digest_after
 from meshnode.core.round import ReplicaKey, Round, WriteKind
+from meshnode.engine.replica.participant import SHORT_HISTORY
 from meshnode.git.memory.packs import MemoryPack
 from meshnode.git.replica.stores import APPLY_REFS
 from meshnode.ports import (
@@ -289,7 +290,8 @@ def test_a_round_kept_without_a_vote_is_not_applied_while_its_object_is_missing(
 def test_a_sync_whose_peer_goes_away_after_the_objects_came_leaves_no_objects() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
-        await cluster.set_ref("n1", NAME, A)
+        for number in range(SHORT_HISTORY):  # so many that they are asked for by themselves
+            await cluster.set_ref("n1", NAME, f"{number + 1:040x}")
         await cluster.crash("n3")
         await cluster.set_ref("n1", NAME, B)
         cluster.nodes[NodeId("n3")].disk.replicas.clear()

@@ -17,7 +17,7 @@ CAUGHT_AT: Final = {
     "count a learner's vote": 64,
     "count a read replica's vote": 1,
     "answer at a read replica wherever it stands": 19,
-    "publish whatever is configured by now": 306,
+    "publish whatever is configured by now": 390,
     "publish over a fence": 258,
     "drop an old round without a fence": 5,
     "vote without the base": 8,
