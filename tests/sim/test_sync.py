@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from meshnode.base.ids import NodeId, RepositoryName
-from meshnode.engine.replica.participant import SHORT_HISTORY
+from meshnode.base.ids import NodeId, RefName, RepositoryName
+from meshnode.engine.replica.participant import FEW_REFS, SHORT_HISTORY
+from meshnode.ports import RefChange
 from tests.sim.memory_cluster import MemoryCluster
-from tests.sim.test_cluster import NAME, play
+from tests.sim.test_cluster import NAME, A, play
 
 
 def count_histories(cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch) -> list[int]:
@@ -66,6 +67,19 @@ def test_a_short_history_comes_with_the_references(
         await cluster.restart("n3")
         assert await generations_known(cluster) == list(range(1, rounds + 1))
         assert asked == calls
+
+    play(story)
+
+
+def test_the_history_of_many_references_is_not_read_for_a_snapshot() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        cluster.plant(A)
+        changes = [RefChange(name=RefName(f"refs/heads/b{one}"), expected=None, new=A) for one in range(FEW_REFS)]
+        await cluster.engine("n1").writes.update_refs(RepositoryName(NAME), changes, request_key="", actor="t")
+        key = (await cluster.wait_until_consistent(NAME)).key
+        state, _, history = await cluster.engine("n2").participant.snapshot(key)
+        assert (state.generation, history) == (2, [])
 
     play(story)
 

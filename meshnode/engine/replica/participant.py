@@ -41,6 +41,8 @@ log = logging.getLogger("meshnode.engine")
 
 SHORT_HISTORY: Final = 32
 """Rounds that go along with a snapshot: for a repository so small a second call would be a quarter of the work."""
+FEW_REFS: Final = 500
+"""With more, the rounds that made them are too large to go along, and would be read twice."""
 HISTORY_PAGE: Final = 200
 
 
@@ -308,7 +310,7 @@ class Participant:
         if snapshot.generation != state.generation:
             raise Corrupt("snapshot and state are at different generations", repository=key.repository)
         history: list[Round] = []
-        if state.generation <= SHORT_HISTORY:
+        if state.generation <= SHORT_HISTORY and len(snapshot.refs) <= FEW_REFS:
             with suppress(MeshError):  # whoever asks for it by itself is told
                 history = await self._replicas.disk.reader.history(key, Generation(0), state.generation)
         return state, snapshot, history
