@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
 from random import Random
 
 import pytest
@@ -23,12 +24,9 @@ KEYS = sorted({*ODD, *(f"r/{CHANCE.getrandbits(64):016x}" for _ in range(LARGE +
 
 @pytest.fixture(scope="module")
 def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdCluster]:
-    cluster = EtcdCluster(tmp_path_factory.mktemp("etcd"), 1)
-    try:
+    with closing(EtcdCluster(tmp_path_factory.mktemp("etcd"), 1)) as cluster:
         cluster.start()
         yield cluster
-    finally:
-        cluster.close()
 
 
 @pytest.fixture
