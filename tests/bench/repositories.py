@@ -10,13 +10,13 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from random import Random
 from typing import Final
 
 from meshnode.v1 import ref_pb2, repository_pb2
 from tests.bench.client import BenchClient
 from tests.bench.many import fill
 from tests.bench.measure import Row, Series
+from tests.bench.removal import TURN_S, Removal, rejoined, tails
 from tests.bench.run import Bench
 from tests.e2e.cluster import Cluster, running_cluster
 from tests.e2e.command import run_program
@@ -33,12 +33,10 @@ AWAY_S: Final = 3_600
 """How long a node stays away from the largest cluster; from the others, until the two that stay have rested."""
 READ_ONCE_S: Final = 150
 """After so long a node has read all records and listed all replicas of the largest cluster, as it does after each start."""
-READS: Final = 200
 CREATES: Final = 200
 IN_FLIGHT: Final = 16
-MOVING_S: Final = 86_400
-LOOK_S: Final = 10
-"""Time between two looks at a removal."""
+TURNS: Final = 8
+"""Times that users come during the largest removal."""
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
 TEMPLATE: Final = "many/template"
 
@@ -105,45 +103,20 @@ class _Measured:
         self._heal(missed, f"after {(time.perf_counter() - left_at) / 60:.0f} minutes")
 
     def remove(self, names: list[str]) -> None:
-        """Have a fourth node take the place of the third, and read repositories that rest before and meanwhile."""
-        cluster = self._cluster
-        cluster.nodes = 4
-        cluster.up()
-        chance = Random(1)
-        with BenchClient(cluster.data) as client:
-
-            def read() -> float:
-                request = ref_pb2.GetDefaultBranchRequest(repository=chance.choice(names))
-                method = "/mesh.v1.RefService/GetDefaultBranch"
-                return _timed(lambda: client.run(client.calls.call(method, request, ref_pb2.GetDefaultBranchResponse)))
-
-            before = [read() for _ in range(READS)]
-            cluster.meshnode("node", "remove", "n3")
-            began, meanwhile, statuses, ends = time.perf_counter(), [], [], []
-            while any(node["node"] == "n3" for node in cluster.json("node", "list")):
-                assert time.perf_counter() - began < MOVING_S, "the removal does not end"
-                meanwhile += [read() for _ in range(READS // 10)]
-                statuses.append(self._seconds("cluster", "status"))
-                moves = cluster.json("cluster", "status")["moves"]
-                if moves and (moves["left_s"] or 0) > 0:
-                    ends.append(round(time.perf_counter() - began + moves["left_s"]))
-                time.sleep(LOOK_S / 10 if self._bench.is_quick else LOOK_S)
-        took, moved = time.perf_counter() - began, self._rejoined(4)
+        """Have a fourth node take the place of the third."""
+        removal = Removal(self._cluster, names, TURN_S / 10 if self._bench.is_quick else TURN_S)
+        removal.take_turns(min(TURNS, 1 + self._count // 2_000))
+        note = f"{statistics.median(removal.moved_per_s):.1f} replicas move a second; p50/p90/p99 {tails(removal.meanwhile)}"
+        for name, other in (("before", removal.before), ("paused", removal.paused)):
+            what, more = "a read of one that rests during a removal", f"{note} against {tails(other)}; "
+            self._add(what, statistics.median(removal.meanwhile), "no slower", Series(name, other), note=more)
+        moved, took = removal.finish()
+        ends, statuses = removal.ends, removal.statuses
         said = ", ".join(f"{ends[len(ends) * tenths // 10]:,}" for tenths in (1, 5, 9)) if ends else "nothing"
         note = f"{moved:,} in {took:,.0f} s; after a tenth, a half and nine tenths of it `cluster status` said {said}; "
-        self._add("a node is removed: time a replica", took / moved, "the same with any number", note=note)
-        self._add(
-            "`cluster status` meanwhile",
-            statistics.median(statuses),
-            "below 1 s",
-            note=f"at most {max(statuses):.1f} s; ",
-        )
-        self._add(
-            "a read of one that rests meanwhile", statistics.median(meanwhile), "no slower", Series("before", before)
-        )
-
-    def _rejoined(self, node: int) -> int:
-        return (self._cluster.node_path(node) / "node.log").read_text().count('"replica_rejoined"')
+        self._add("the rest of it: time a replica", took / max(1, moved), "the same with any number", note=note)
+        note = f"at most {max(statuses):.1f} s; "
+        self._add("`cluster status` meanwhile", statistics.median(statuses), "below 1 s", note=note)
 
     def _miss(self, client: BenchClient, names: list[str], branch: str) -> int:
         """Stop the third node and write without it; how many writes it has missed."""
@@ -157,10 +130,10 @@ class _Measured:
         return len(missed)
 
     def _heal(self, missed: int, when: str) -> None:
-        wanted = self._rejoined(3) + missed
+        wanted = rejoined(self._cluster, 3) + missed
         ready = _timed(lambda: self._cluster.start(3))
         healed = _timed(
-            lambda: wait_until(lambda: self._rejoined(3) >= wanted, deadline_s=LOOKED_S, what="n3 has healed")
+            lambda: wait_until(lambda: rejoined(self._cluster, 3) >= wanted, deadline_s=LOOKED_S, what="n3 has healed")
         )
         what = f"back {when}: from ready until {missed} missed writes are repaired"
         self._add(what, healed, "below 5 s", note=f"ready in {ready:.1f} s; ")
