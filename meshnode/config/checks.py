@@ -65,6 +65,7 @@ RANGES: Final[dict[str, tuple[int, int]]] = {
     "rebalance.partitions_at_once": (1, 1_000),
     "rebalance.bytes_per_s_max": (0, 1 << 40),
     "rebalance.replicas_per_s_max": (0, 100_000),
+    "rebalance.share_percent": (1, 100),
     "rebalance.drop_after_ms": (0, _DAY_MS),
     "rebalance.usage_interval_ms": (1_000, _DAY_MS),
     "backup.interval_ms": (0, 90 * _DAY_MS),

@@ -67,7 +67,9 @@ def plan_repair(
     sources = tuple(node for node in consistent_nodes(record, partition) if node in online and node != own)
     if not sources:
         return RepairPlan(RepairStep.WAIT, reason="no consistent replica is online")
-    return RepairPlan(RepairStep.FETCH, sources, reason)
+    # A move takes from all replicas alike; so it also hears of each whether it serves users.
+    first = 0 if own in partition.replicas else int(record.repository[-4:], 16) % len(sources)
+    return RepairPlan(RepairStep.FETCH, sources[first:] + sources[:first], reason)
 
 
 def matches(position: Position | None, digest: RefsDigest | None, record: Record) -> bool:

@@ -232,7 +232,7 @@ class NodeEngine:
                 peers=self.peers,
                 entropy=world.entropy,
                 meter=world.meter,
-                pace=FillPace(self.site, self.membership, self.records, rebalance),
+                pace=FillPace(self.site, self.membership, self.records, self.activity, rebalance),
             ),
             activity=self.activity,
             age=self.age,
@@ -256,6 +256,7 @@ class NodeEngine:
             age=self.age,
             settings=replication,
             repair=self.repairs.enqueue,
+            is_waiting=self.repairs.is_waiting,
             on_read_again=self._on_read_again,
         )
         self.record_feed = EntryFeed(
@@ -487,6 +488,7 @@ class NodeEngine:
                 residents=self.mover.records,
                 store=self.world.disk.store,
                 first_use=self.first_use,
+                activity=self.activity,
             )
             self.supervisor.keep("first-looks-for-moves", looks.run)
         if self.positions is not None:

@@ -26,9 +26,8 @@ from meshnode.peer.liveness import HEALTH
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.ports import (
     Membership,
-    RefsSnapshot,
     ReplicaDescription,
-    ReplicaState,
+    ReplicaSnapshot,
     StageMessage,
     StageOpen,
     StagePrepare,
@@ -146,7 +145,7 @@ class GrpcPeers:
                 raise InvalidRequest("history ends within a round")
         return rounds
 
-    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+    async def snapshot(self, node: NodeId, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references of the peer's replica at one generation."""
         request = pb.ReadSnapshotRequest(key=key_message(key)).SerializeToString()
         assembler = SnapshotAssembler(key)
@@ -158,7 +157,8 @@ class GrpcPeers:
             history = assembler.history()
             for base, round_ in enumerate(history):
                 _check_next(round_, key, Generation(base))
-            return *await in_background(assembler.size, assembler.finish), history
+            state, refs = await in_background(assembler.size, assembler.finish)
+            return ReplicaSnapshot(state, refs, history, assembler.serves_users)
 
     async def fetch_objects(
         self, node: NodeId, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]

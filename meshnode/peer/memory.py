@@ -18,9 +18,8 @@ from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
 from meshnode.base.iterators import close
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.ports import (
-    RefsSnapshot,
     ReplicaDescription,
-    ReplicaState,
+    ReplicaSnapshot,
     Replication,
     StageMessage,
     StageOpen,
@@ -106,7 +105,7 @@ class MemoryPeers:
         """Applied rounds of the peer after a generation."""
         return await self._answered(node, self._target(node).history(key, after))
 
-    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+    async def snapshot(self, node: NodeId, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references of the peer's replica."""
         return await self._answered(node, self._target(node).snapshot(key))
 

@@ -109,6 +109,7 @@ from meshnode.ports.patches import Patch, Patches
 from meshnode.ports.peers import (
     Peers,
     ReplicaDescription,
+    ReplicaSnapshot,
     Replication,
     StageChunk,
     StageFix,
@@ -307,6 +308,7 @@ __all__ = [
     "RepairProgress",
     "ReplicaDescription",
     "ReplicaReader",
+    "ReplicaSnapshot",
     "ReplicaState",
     "ReplicaStore",
     "ReplicaTrouble",

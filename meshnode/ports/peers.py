@@ -54,6 +54,18 @@ class ReplicaDescription:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaSnapshot:
+    """A replica at one generation, as its node tells it to one that is to become like it."""
+
+    state: ReplicaState
+    refs: RefsSnapshot
+    history: Sequence[Round] = ()
+    """All rounds from the first one on, where they are few; else none."""
+    serves_users: bool = False
+    """Whether that node has just served users."""
+
+
+@dataclass(frozen=True, slots=True)
 class StageChunk:
     """Raw pack bytes, at most 512 KiB."""
 
@@ -119,7 +131,7 @@ class Peers(Protocol):
         """`ReplicaReader.history` of the peer, the next rounds that fit in one answer."""
         ...
 
-    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+    async def snapshot(self, node: NodeId, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references of the peer's replica at one generation, and perhaps its rounds from the first one on."""
         ...
 
@@ -165,7 +177,7 @@ class Replication(Protocol):
         """Applied rounds after a generation, without a gap."""
         ...
 
-    async def snapshot(self, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+    async def snapshot(self, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references at one generation, and all its rounds where they are few.
 
         Raises ReplicaBehind where this replica is not consistent.

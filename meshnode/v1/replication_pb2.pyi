@@ -267,7 +267,7 @@ class ReadSnapshotRequest(_message.Message):
     def __init__(self, key: _Optional[_Union[ReplicaKey, _Mapping]] = ...) -> None: ...
 
 class ReadSnapshotResponse(_message.Message):
-    __slots__ = ("generation", "round_id", "refs_digest", "name", "object_format", "deleted", "fork_parent", "refs", "history")
+    __slots__ = ("generation", "round_id", "refs_digest", "name", "object_format", "deleted", "fork_parent", "refs", "history", "serves_users")
     class Ref(_message.Message):
         __slots__ = ("name", "value", "peeled")
         NAME_FIELD_NUMBER: _ClassVar[int]
@@ -286,6 +286,7 @@ class ReadSnapshotResponse(_message.Message):
     FORK_PARENT_FIELD_NUMBER: _ClassVar[int]
     REFS_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
+    SERVES_USERS_FIELD_NUMBER: _ClassVar[int]
     generation: int
     round_id: str
     refs_digest: str
@@ -295,7 +296,8 @@ class ReadSnapshotResponse(_message.Message):
     fork_parent: str
     refs: _containers.RepeatedCompositeFieldContainer[ReadSnapshotResponse.Ref]
     history: _containers.RepeatedCompositeFieldContainer[Round]
-    def __init__(self, generation: _Optional[int] = ..., round_id: _Optional[str] = ..., refs_digest: _Optional[str] = ..., name: _Optional[str] = ..., object_format: _Optional[str] = ..., deleted: _Optional[bool] = ..., fork_parent: _Optional[str] = ..., refs: _Optional[_Iterable[_Union[ReadSnapshotResponse.Ref, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[Round, _Mapping]]] = ...) -> None: ...
+    serves_users: bool
+    def __init__(self, generation: _Optional[int] = ..., round_id: _Optional[str] = ..., refs_digest: _Optional[str] = ..., name: _Optional[str] = ..., object_format: _Optional[str] = ..., deleted: _Optional[bool] = ..., fork_parent: _Optional[str] = ..., refs: _Optional[_Iterable[_Union[ReadSnapshotResponse.Ref, _Mapping]]] = ..., history: _Optional[_Iterable[_Union[Round, _Mapping]]] = ..., serves_users: _Optional[bool] = ...) -> None: ...
 
 class FetchObjectsRequest(_message.Message):
     __slots__ = ("key", "wants", "haves")

@@ -89,7 +89,7 @@ def description_of(message: replication_pb2.DescribeReplicaResponse, node: NodeI
 
 
 def snapshot_messages(
-    state: ReplicaState, snapshot: RefsSnapshot, history: Sequence[Round] = ()
+    state: ReplicaState, snapshot: RefsSnapshot, history: Sequence[Round] = (), *, serves_users: bool = False
 ) -> Iterator[replication_pb2.ReadSnapshotResponse]:
     """Yield a replica's state and references; the first message carries the state, and the history where that is small."""
     message = replication_pb2.ReadSnapshotResponse(
@@ -101,6 +101,7 @@ def snapshot_messages(
         deleted=state.is_deleted,
         fork_parent=state.fork_parent or "",
         history=_small_history(history),
+        serves_users=serves_users,
     )
     names = iter(snapshot.refs.items())
     while True:
@@ -136,6 +137,11 @@ class SnapshotAssembler:
     def size(self) -> int:
         """References that came so far."""
         return len(self._refs)
+
+    @property
+    def serves_users(self) -> bool:
+        """Whether the sender said that it has just served users."""
+        return self._first is not None and self._first.serves_users
 
     def add(self, message: replication_pb2.ReadSnapshotResponse) -> None:
         """Take the next message. Raises InvalidRequest for hostile values, repeated names or too many of them."""

@@ -20,6 +20,7 @@ from meshnode.peer.memory import MemoryPeers
 from meshnode.ports import (
     PackFix,
     Peers,
+    ReplicaSnapshot,
     StageChunk,
     StageFix,
     StageIndex,
@@ -180,11 +181,14 @@ async def test_history_comes_back_equal_whatever_its_length(world: World) -> Non
     assert await world.peers.history(N2, KEY, Generation(41)) == [first, second]
 
 
-async def test_snapshot_comes_back_equal(world: World) -> None:
+@pytest.mark.parametrize("serves_users", [False, True])
+async def test_snapshot_comes_back_equal(world: World, serves_users: bool) -> None:
+    world.replication.serves_users = serves_users
     world.replication.refs = some_snapshot(12_000)
     first = replace(some_round(1), base_generation=Generation(0), base_round_id=None, kind=WriteKind.CREATE)
     world.replication.first_rounds = [first]
-    assert await world.peers.snapshot(N2, KEY) == (state_of(world.replication.refs), world.replication.refs, [first])
+    refs = world.replication.refs
+    assert await world.peers.snapshot(N2, KEY) == ReplicaSnapshot(state_of(refs), refs, [first], serves_users)
 
 
 async def test_objects_come_as_a_stream(world: World) -> None:

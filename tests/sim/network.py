@@ -18,9 +18,8 @@ from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.engine.node import NodeEngine
 from meshnode.ports import (
-    RefsSnapshot,
     ReplicaDescription,
-    ReplicaState,
+    ReplicaSnapshot,
     StageMessage,
     StageOpen,
     StagePrepare,
@@ -203,7 +202,7 @@ class SimPeers:
         """Applied rounds of the peer after a generation."""
         return await self.call(node, lambda engine: engine.participant.history(key, after))
 
-    async def snapshot(self, node: NodeId, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+    async def snapshot(self, node: NodeId, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references of the peer's replica."""
         return await self.call(node, lambda engine: engine.participant.snapshot(key))
 

@@ -405,8 +405,8 @@ def test_a_replica_that_others_look_at_right_after_a_write_has_it(way: str) -> N
             (applied,) = await participant.history(record.key, record.generation)
             assert applied.generation == record.generation + 1
         else:
-            state, snapshot, _ = await participant.snapshot(record.key)
-            assert state.generation == snapshot.generation == record.generation + 1
+            told = await participant.snapshot(record.key)
+            assert told.state.generation == told.refs.generation == record.generation + 1
 
     play(story)
 

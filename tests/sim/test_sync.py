@@ -78,8 +78,8 @@ def test_the_history_of_many_references_is_not_read_for_a_snapshot() -> None:
         changes = [RefChange(name=RefName(f"refs/heads/b{one}"), expected=None, new=A) for one in range(FEW_REFS)]
         await cluster.engine("n1").writes.update_refs(RepositoryName(NAME), changes, request_key="", actor="t")
         key = (await cluster.wait_until_consistent(NAME)).key
-        state, _, history = await cluster.engine("n2").participant.snapshot(key)
-        assert (state.generation, history) == (2, [])
+        told = await cluster.engine("n2").participant.snapshot(key)
+        assert (told.state.generation, told.history) == (2, [])
 
     play(story)
 

@@ -14,6 +14,8 @@ SelfCheck = Callable[[], tuple[Sequence[str], Sequence[str]]]
 """What keeps others from working with this node, and what soon will; each with what to do. Quick: asked all the time."""
 
 BUSY_WRITES: Final = 20
+SERVING_MS: Final = 2_000
+"""How long after a read or a write a node counts as serving users."""
 GONE_MAX: Final = 10_000
 """Replicas that are remembered when they have gone: more than go while a message is on its way."""
 _LONG_MS: Final = 86_400_000
@@ -29,6 +31,7 @@ class NodeActivity:
         self._is_stopping = False
         self._resting_since_ms: int | None = None
         self._written_ms: deque[int] = deque(maxlen=BUSY_WRITES)
+        self._read_ms: int | None = None
         self._counters: list[Callable[[], int]] = []
         self._work_counters: list[Callable[[], int]] = []
         self._repairs: dict[ReplicaKey, RepairProgress] = {}
@@ -121,6 +124,15 @@ class NodeActivity:
     def has_written_within(self, time_ms: int) -> bool:
         """Whether it did so lately."""
         return bool(self._written_ms) and self._clock.monotonic_ms() - self._written_ms[-1] < time_ms
+
+    def note_read(self) -> None:
+        """Note that a replica is opened for a read just now."""
+        self._read_ms = self._clock.monotonic_ms()
+
+    def serves_users(self) -> bool:
+        """Whether somebody has read or written here within `SERVING_MS`."""
+        has_read = self._read_ms is not None and self._clock.monotonic_ms() - self._read_ms < SERVING_MS
+        return has_read or self.has_written_within(SERVING_MS)
 
     def is_busy(self) -> bool:
         """Whether it took part in `BUSY_WRITES` within the last second."""

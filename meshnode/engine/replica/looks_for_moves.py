@@ -1,8 +1,9 @@
 """Has replicas looked at out of turn where a move is about to count on them: the look at all of them may take hours.
 
-    a partition is being filled, or left --> its records, its directories --> first looks, without a rest --> the node's lease names it
+    a partition is being filled, or left --> its records, its directories --> first looks --> the node's lease names it
 
 Once is enough: what comes to live in a partition later was created since the start. A family that moves out gets a new number.
+The looks follow each other without a rest, unless the node serves users.
 """
 
 from __future__ import annotations
@@ -17,11 +18,14 @@ from meshnode.base.ids import PartitionId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.moves import is_counted_on_soon
 from meshnode.core.round import ReplicaKey
+from meshnode.engine.ground.activity import NodeActivity
+from meshnode.engine.ground.intervals import rest
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.partition_records import PartitionRecords
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
-from meshnode.engine.replica.first_use import RETRY_MS, FirstUse
+from meshnode.engine.replica.first_use import REST_FACTOR, RETRY_MS, FirstUse
+from meshnode.engine.replica.pace import GAP_MAX_MS
 from meshnode.ports import ReplicaStore
 
 log = logging.getLogger("meshnode.engine")
@@ -41,6 +45,7 @@ class LooksForMoves:
     residents: PartitionRecords
     store: ReplicaStore
     first_use: FirstUse
+    activity: NodeActivity
     _looked: set[PartitionId] = field(default_factory=set, init=False)
     _again_ms: dict[PartitionId, int] = field(default_factory=dict, init=False)
     """When partitions are tried again in which something could not be looked at."""
@@ -83,6 +88,7 @@ class LooksForMoves:
                 self._again_ms[number] = self.site.clock.monotonic_ms() + RETRY_MS
 
     async def _is_looked_at(self, key: ReplicaKey) -> bool:
+        since_ms = self.site.clock.monotonic_ms()
         try:
             await self.first_use.ready(key)
         except CatalogUnavailable:
@@ -90,4 +96,6 @@ class LooksForMoves:
         except MeshError as error:
             log.info("first_look_postponed", extra={"repository": key.repository, "error": str(error)})
             return False
+        if self.activity.serves_users():
+            await rest(self.site.clock, REST_FACTOR, since_ms=since_ms, most_ms=GAP_MAX_MS)
         return True

@@ -1,46 +1,100 @@
 """How fast this node takes in what fills the replicas it is to get: average rates of bytes and of replicas, shared by all of them.
 
-Repair of a replica that it has is never held back: there a quorum may be at stake. With a read replica none is.
+    nobody is served ---------------------------> as many as the rates allow
+    this node or a source has just served users --> one begins only so long after the last that fills take their share of the time
+
+Repair of a replica that it has is never held back: there a quorum may be at stake. With a read replica none is. Nor does a move give
+way to users while a replica of its partition is away, since it brings back a copy that is missing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from typing import Final
 
 from meshnode.config import RebalanceSettings
+from meshnode.core.partition import Partition
 from meshnode.core.round import ReplicaKey
+from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.intervals import LOOK_MS
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
 from meshnode.ports import Clock
 
+GAP_MAX_MS: Final = 250
+"""Longest time between two beginnings for the sake of users: a move ends however busy they are, and large replicas, whose time goes
+into bytes, come side by side as ever."""
+HEARD_MS: Final = 3_000
+"""How long a source's word holds that it serves users: until it has most likely been asked again."""
+
 
 class FillPace:
     """Holds back what fills this node."""
 
     def __init__(
-        self, site: Site, membership: ClusterMembership, records: Records, settings: RebalanceSettings
+        self,
+        site: Site,
+        membership: ClusterMembership,
+        records: Records,
+        activity: NodeActivity,
+        settings: RebalanceSettings,
     ) -> None:
         self._own = site.own
+        self._clock = site.clock
         self._membership = membership
         self._records = records
+        self._activity = activity
+        self._settings = settings
         self._bytes = _Rate(site.clock, lambda: settings.bytes_per_s_max)
         self._replicas = _Rate(site.clock, lambda: settings.replicas_per_s_max)
+        self._next = asyncio.Lock()
+        """Held by the fill that begins next."""
+        self._begun_ms = 0
+        self._took_ms = 0
+        """Of the last fill that ended."""
+        self._heard_until_ms = 0
 
-    async def begin(self, key: ReplicaKey) -> None:
-        """Return when a replica of which there is nothing here may be asked for."""
-        if self._is_filling(key):
-            await self._replicas.take(1, ahead=1)
+    @asynccontextmanager
+    async def turn(self, key: ReplicaKey) -> AsyncIterator[None]:
+        """Enter when a replica of which there is nothing here may be asked for; it is filled inside."""
+        partition = self._filled_in(key)
+        if partition is None:
+            yield
+            return
+        await self._replicas.take(1, ahead=1)
+        async with self._next:
+            wait_ms = self._begun_ms + self._gap_ms(partition) - self._clock.monotonic_ms()
+            if wait_ms > 0:
+                await self._clock.sleep(wait_ms)
+            begun_ms = self._begun_ms = self._clock.monotonic_ms()
+        yield
+        self._took_ms = self._clock.monotonic_ms() - begun_ms
 
     async def take(self, key: ReplicaKey, size_bytes: int) -> None:
         """Return when the next bytes of a replica may be asked for, `size_bytes` having come in just now."""
-        if self._is_filling(key):
+        if self._filled_in(key) is not None:
             await self._bytes.take(size_bytes)
 
-    def _is_filling(self, key: ReplicaKey) -> bool:
+    def note_users_at_source(self) -> None:
+        """Note that a node that this one fetches from has just served users."""
+        self._heard_until_ms = self._clock.monotonic_ms() + HEARD_MS
+
+    def _gap_ms(self, partition: Partition) -> int:
+        """Least time from one beginning to the next, for the sake of users."""
+        percent = self._settings.share_percent
+        has_users = self._activity.serves_users() or self._clock.monotonic_ms() < self._heard_until_ms
+        if percent == 100 or not has_users or not self._membership.online().keys() >= set(partition.replicas):
+            return 0
+        return min(GAP_MAX_MS, self._took_ms * 100 // percent)
+
+    def _filled_in(self, key: ReplicaKey) -> Partition | None:
+        """The replica's partition, where this node is being filled in it."""
         partition = self._membership.partitions().get(self._records.partition_of(key))
-        return partition is not None and self._own in (*partition.joining, *partition.read_replicas)
+        is_filling = partition is not None and self._own in (*partition.joining, *partition.read_replicas)
+        return partition if is_filling else None
 
 
 class _Rate:

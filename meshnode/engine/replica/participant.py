@@ -23,8 +23,8 @@ from meshnode.engine.ground.meter import Meter
 from meshnode.engine.replica.replicas import Replicas, position_of
 from meshnode.ports import (
     PackReceive,
-    RefsSnapshot,
     ReplicaDescription,
+    ReplicaSnapshot,
     ReplicaState,
     StageChunk,
     StageFix,
@@ -297,7 +297,7 @@ class Participant:
         await self._make_current(key)
         return await self._replicas.disk.reader.history(key, after, HISTORY_PAGE)
 
-    async def snapshot(self, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+    async def snapshot(self, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references at one generation, and all its rounds where they are few."""
         await self._make_current(key)
         async with self._replicas.locks.hold(key):
@@ -313,7 +313,7 @@ class Participant:
         if state.generation <= SHORT_HISTORY and len(snapshot.refs) <= FEW_REFS:
             with suppress(MeshError):  # whoever asks for it by itself is told
                 history = await self._replicas.disk.reader.history(key, Generation(0), state.generation)
-        return state, snapshot, history
+        return ReplicaSnapshot(state, snapshot, history, self._replicas.activity.serves_users())
 
     async def fetch_objects(
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]

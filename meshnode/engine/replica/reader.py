@@ -55,6 +55,7 @@ class Reader:
 
     async def view(self, name: RepositoryName, consistency: Consistency) -> ReadView:
         """Open this node's replica for a read."""
+        self.replicas.activity.note_read()
         if consistency.level is ConsistencyLevel.VERIFIED:
             record = await self.records.find(name)
             key = record.key

@@ -76,6 +76,10 @@ class RepairQueue:
             self._queued[key] = reason
             self._queue.put_nowait((priority, next(self._order), key))
 
+    def is_waiting(self, key: ReplicaKey) -> bool:
+        """Whether asking for the replica's repair would change nothing now: it is in the queue, or on hold."""
+        return key in self._queued or self._repairer.is_on_hold(key)
+
     def is_running(self, key: ReplicaKey) -> bool:
         """Whether a repair of the replica is under way."""
         return key in self._running

@@ -159,6 +159,11 @@ class Repairer:
         elif self._activity.trouble_of(key, Trouble.LISTED) is None:
             self._activity.note_trouble(key, Trouble.LISTED, reason)
 
+    def is_on_hold(self, key: ReplicaKey) -> bool:
+        """Whether a repair of the replica would end at once, by what this node has heard of its partition."""
+        partition = self._membership.partitions().get(self._records.partition_of(key))
+        return partition is not None and self._is_on_hold(partition)
+
     def _is_on_hold(self, partition: Partition) -> bool:
         """Whether this node is out of service, or only being moved to while moves are paused; a later sweep goes on."""
         is_paused = self._own in partition.joining and self._membership.are_moves_paused()

@@ -67,10 +67,11 @@ class Sweeper:
         age: CatalogAge,
         settings: ReplicationSettings,
         repair: Callable[[ReplicaKey, str, int], None],
+        is_waiting: Callable[[ReplicaKey], bool],
         on_read_again: Callable[[], None],
     ) -> None:
         """`index` hears of a record after this. `repair` is told a replica, why, and how many others are consistent;
-        `on_read_again` when all records have come for another time.
+        `is_waiting` says whether that repair has yet to begin. `on_read_again` is told when all records have come for another time.
         """
         self._site = site
         self._records = records
@@ -81,11 +82,14 @@ class Sweeper:
         self._age = age
         self._settings = settings
         self._repair = repair
+        self._is_waiting = is_waiting
         self._on_read_again = on_read_again
         self._is_read = False
         self._is_swept = asyncio.Event()
         self._open: dict[RepositoryId, RecordSummary | None] = {}
         """Repositories to be looked at in the next sweep; of those that have changed, what their record said then."""
+        self._handed: dict[RepositoryId, ReplicaKey] = {}
+        """Those of `_open` whose repair was asked for and whose records have not changed since: a move has thousands of them."""
         self._resting: deque[RepositoryId] = deque()
         """Repositories that nothing is known against, of which each sweep takes some."""
         self._is_reading = False
@@ -132,6 +136,7 @@ class Sweeper:
                 self._resting.append(record.repository)
             else:
                 self._open[record.repository] = record
+                self._handed.pop(record.repository, None)
 
     def _note_roles(self) -> None:
         """Have everything looked at in partitions that this node has another role in than before."""
@@ -183,10 +188,12 @@ class Sweeper:
         A record or replica that cannot be read keeps none of the others from it.
         """
         self._note_roles()
-        count = BUSY_PAGE if self._activity.is_busy() else max(KEYS_AT_ONCE, len(self._open))
+        self._handed = {repository: key for repository, key in self._handed.items() if self._is_waiting(key)}
+        count = BUSY_PAGE if self._activity.is_busy() else max(KEYS_AT_ONCE, len(self._open) - len(self._handed))
         for _ in range(min(len(self._resting), count)):
             self._open[self._resting.popleft()] = None
-        waiting, is_all = list(self._open), self._is_read and not self._is_reading and not self._resting
+        waiting = [repository for repository in self._open if repository not in self._handed]
+        is_all = self._is_read and not self._is_reading and not self._resting
         for start in range(0, len(waiting), KEYS_AT_ONCE):
             began_ms = self._site.clock.monotonic_ms()
             undone = dict.fromkeys(waiting[start : start + KEYS_AT_ONCE])
@@ -249,6 +256,8 @@ class Sweeper:
         if await self._is_settled(record, partition):
             return True
         self._repair(record.key, "found by the sweep", self._priority(record, partition))
+        if record.repository not in self._open:  # else it has changed since it was read
+            self._handed[record.repository] = record.key
         return False
 
     def _priority(self, record: Record, partition: Partition) -> int:

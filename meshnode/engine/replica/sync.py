@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing, contextmanager, nullcontext
 from dataclasses import replace
 from typing import Final
 
@@ -76,9 +76,8 @@ class Synchroniser:
         """
         if state is not None and state.generation and await self._catch_up(key, source, state, on_phase):
             return
-        if state is None:
-            await self.pace.begin(key)
-        await self._full_sync(key, source, on_phase)
+        async with self.pace.turn(key) if state is None else nullcontext():
+            await self._full_sync(key, source, on_phase)
 
     async def bury(self, key: ReplicaKey, record: Record) -> None:
         """Make the replica the tombstone that the record says."""
@@ -138,7 +137,10 @@ class Synchroniser:
     async def _full_sync(self, key: ReplicaKey, source: NodeId, on_phase: Callable[[str], None]) -> None:
         on_phase("repairing: reading references")
         with self.meter.repair_phase("read"):
-            state, snapshot, history = await self.peers.snapshot(source, key)
+            told = await self.peers.snapshot(source, key)
+        if told.serves_users:
+            self.pace.note_users_at_source()
+        state, snapshot = told.state, told.refs
         if state.key != key:
             raise Corrupt("the peer described another repository", peer=source)
         on_phase("repairing: fetching objects")
@@ -153,7 +155,7 @@ class Synchroniser:
         )
         here = await self.replicas.disk.store.load(key)
         local = None if here is None or not here.generation else await self._local_snapshot(key)
-        goal = _Goal(replace(state, prepared=()), snapshot.refs, set(snapshot.refs.values()), told=history)
+        goal = _Goal(replace(state, prepared=()), snapshot.refs, set(snapshot.refs.values()), told=told.history)
         await self._transfer(key, source, goal, local)
 
     async def _local_snapshot(self, key: ReplicaKey) -> RefsSnapshot | None:

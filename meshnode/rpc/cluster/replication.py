@@ -74,7 +74,8 @@ class ReplicationServicer:
     async def read_snapshot(self, requests: AsyncIterator[pb.ReadSnapshotRequest], call: Call) -> AsyncIterator[Answer]:
         """State and references at one generation."""
         request = await first_message(requests)
-        for message in snapshot_messages(*await self._replication.snapshot(_key(request.key, call))):
+        told = await self._replication.snapshot(_key(request.key, call))
+        for message in snapshot_messages(told.state, told.refs, told.history, serves_users=told.serves_users):
             yield message
 
     async def fetch_objects(self, requests: AsyncIterator[pb.FetchObjectsRequest], call: Call) -> AsyncIterator[Answer]:

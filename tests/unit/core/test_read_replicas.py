@@ -165,8 +165,9 @@ def plan(generation: int | None, *listed: NodeId, own: NodeId = N4, **changes: A
 def test_repair_fills_a_read_replica_and_writes_nothing_about_it() -> None:
     assert plan(5).step is RepairStep.NOTHING
     assert plan(5, N4).step is RepairStep.NOTHING, "listed when it was a replica: nobody reads that"
-    assert plan(4) == RepairPlan(RepairStep.FETCH, (N1, N2, N3), "at generation 4 of 5")
-    assert plan(None, N2) == RepairPlan(RepairStep.FETCH, (N1, N3), "no replica")
+    first = {"repository": "0" * 32}  # of which the first replica is asked first
+    assert plan(4, **first) == RepairPlan(RepairStep.FETCH, (N1, N2, N3), "at generation 4 of 5")
+    assert plan(None, N2, **first) == RepairPlan(RepairStep.FETCH, (N1, N3), "no replica")
     assert plan(None, N1, N2, N3).step is RepairStep.WAIT
     assert plan(None, N1, own=N1).sources == (N2, N3), "it is no source"
     assert plan(4, state=RepositoryState.DELETED).step is RepairStep.FETCH

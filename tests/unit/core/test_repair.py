@@ -30,7 +30,12 @@ def plan(position: Position | None, *listed: str, own: str = N4, **changes: Any)
 def test_a_joining_node_lists_itself_before_it_is_filled() -> None:
     assert plan(None).step is RepairStep.EXCLUDE_SELF
     assert plan(BEHIND).step is RepairStep.EXCLUDE_SELF
-    assert plan(None, N4) == RepairPlan(RepairStep.FETCH, (N1, N2, N3), "no replica")
+    assert plan(None, N4, repository="0" * 32) == RepairPlan(RepairStep.FETCH, (N1, N2, N3), "no replica")
+
+
+def test_a_joining_node_asks_each_replica_first_for_some_repositories() -> None:
+    orders = [plan(None, N4, repository=f"{number:032x}").sources for number in range(3)]
+    assert orders == [(N1, N2, N3), (N2, N3, N1), (N3, N1, N2)]
 
 
 def test_a_joining_node_that_is_filled_takes_itself_off_the_list() -> None:

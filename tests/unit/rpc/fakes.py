@@ -48,7 +48,7 @@ from meshnode.ports import (
     RefsSnapshot,
     RepairProgress,
     ReplicaDescription,
-    ReplicaState,
+    ReplicaSnapshot,
     ReplicaTrouble,
     ScrubReport,
     StageMessage,
@@ -437,6 +437,7 @@ class FakeReplication:
     vote: Vote = field(default_factory=lambda: Vote(kind=VoteKind.GRANTED, generation=Generation(41), reason="fine"))
     description: ReplicaDescription | None = field(default_factory=some_description)
     rounds: list[Round] = field(default_factory=list)
+    serves_users: bool = False
     first_rounds: list[Round] = field(default_factory=list)
     refs: RefsSnapshot = field(default_factory=some_snapshot)
     claimed_digest: RefsDigest | None = None
@@ -505,10 +506,11 @@ class FakeReplication:
         await self._pass("history", key, after)
         return [round_ for round_ in self.rounds if round_.base_generation >= after]
 
-    async def snapshot(self, key: ReplicaKey) -> tuple[ReplicaState, RefsSnapshot, list[Round]]:
+    async def snapshot(self, key: ReplicaKey) -> ReplicaSnapshot:
         await self._pass("snapshot", key)
         state = state_of(self.refs)
-        return replace(state, refs_digest=self.claimed_digest or state.refs_digest), self.refs, self.first_rounds
+        state = replace(state, refs_digest=self.claimed_digest or state.refs_digest)
+        return ReplicaSnapshot(state, self.refs, self.first_rounds, self.serves_users)
 
     async def fetch_objects(
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]

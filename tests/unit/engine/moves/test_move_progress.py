@@ -1,25 +1,13 @@
-"""What a planner tells of its moves, and how fast a node lets itself be filled. Virtual time."""
+"""What a planner tells of its moves. Virtual time."""
 
 from __future__ import annotations
 
-import asyncio
-from types import SimpleNamespace
-from typing import Any
-
-import pytest
-
-from meshnode.base.ids import NodeId, PartitionId
-from meshnode.config import RebalanceSettings
+from meshnode.base.ids import PartitionId
 from meshnode.core.moves import Fill, Join, Swap
-from meshnode.core.partition import Partition
-from meshnode.core.round import ReplicaKey
 from meshnode.engine.moves.move_progress import ProgressTracker
-from meshnode.engine.replica.pace import FillPace
 from tests.sim.virtual_time import VirtualClock, run_virtual
-from tests.unit.core.builders import N1, N2, N3, N4, PARTITION, REPOSITORY, a_partition
-from tests.unit.engine.sites import a_site
+from tests.unit.core.builders import N1, N3, N4, PARTITION
 
-KEY = ReplicaKey(PARTITION, REPOSITORY)
 MIB = 1 << 20
 
 
@@ -92,50 +80,3 @@ def test_time_left_goes_by_the_repositories_that_wait_and_not_by_the_rest_before
         assert report.left_ms == 255 * 12_000
 
     run_virtual(story())
-
-
-def paced(own: NodeId, clock: VirtualClock, settings: RebalanceSettings) -> FillPace:
-    membership: Any = SimpleNamespace(partitions=lambda: {PARTITION: placed()})
-    records: Any = SimpleNamespace(partition_of=lambda key: key.home)
-    return FillPace(a_site(own, clock=clock), membership, records, settings)
-
-
-def filled(own: NodeId, bytes_per_s_max: int, chunks: int) -> int:
-    """Milliseconds that so many chunks of 1 MiB take; n4 is joining, the others are replicas."""
-
-    async def story() -> int:
-        clock = VirtualClock()
-        pace = paced(own, clock, RebalanceSettings(bytes_per_s_max=bytes_per_s_max))
-        for _ in range(chunks):
-            await pace.take(KEY, MIB)
-        return clock.monotonic_ms()
-
-    return run_virtual(story())
-
-
-def placed() -> Partition:
-    return a_partition(N1, N2, N3, joining=(N4,))
-
-
-def test_what_fills_a_joining_node_comes_in_at_a_bounded_rate() -> None:
-    assert 9_900 <= filled(N4, 10 * MIB, 100) <= 10_000
-    assert filled(N4, 0, 100) == 0, "no bound"
-
-
-@pytest.mark.parametrize(
-    ("own", "per_s", "count", "took_ms"), [(N4, 20, 101, 5_000), (N4, 1, 1, 0), (N4, 0, 9, 0), (N1, 1, 9, 0)]
-)
-def test_new_replicas_of_a_joining_node_are_begun_at_a_bounded_rate(
-    own: NodeId, per_s: int, count: int, took_ms: int
-) -> None:
-    async def story() -> int:
-        clock = VirtualClock()
-        pace = paced(own, clock, RebalanceSettings(replicas_per_s_max=per_s))
-        await asyncio.gather(*(pace.begin(KEY) for _ in range(count)))
-        return clock.monotonic_ms()
-
-    assert run_virtual(story()) == took_ms
-
-
-def test_repair_of_a_replica_is_never_held_back() -> None:
-    assert filled(N1, MIB, 100) == 0
