@@ -91,8 +91,9 @@ class Upkeeper:
     """Replicas that wait for their turn."""
     _busy: dict[ReplicaKey, list[Sequence[PackFacts]]] = field(default_factory=dict, init=False)
     """What is being combined."""
-    _since_graph: Counter[ReplicaKey] = field(default_factory=Counter, init=False)
-    """Packs combined since the commit graph was written; `GRAPH_PACKS` where much came in few."""
+    _since_graph: LruCache[ReplicaKey, int] = field(default_factory=lambda: LruCache(SEEN_MAX), init=False)
+    """Packs combined since the commit graph was written; `GRAPH_PACKS` where much came in few. The graph of one that is forgotten
+    is written later."""
     _flooded: dict[ReplicaKey, bool] = field(default_factory=dict, init=False)
     """Replicas whose rest is waited for, and whether a pack has come since that was asked last."""
 
@@ -131,7 +132,8 @@ class Upkeeper:
     async def optimise(self, key: ReplicaKey, *, packs_min: int = ASKED_PACKS_MIN) -> UpkeepReport:
         """Combine packs, from `packs_min` on, and bring the commit graph up to date. Raises as `ports.Upkeeping`."""
         report = await self._combine(key, packs_min, may_hurry=False)
-        if self._since_graph.pop(key, 0):
+        if self._since_graph.peek(key):
+            self._since_graph.drop(key)
             await self.upkeep.write_commit_graph(key)
         return report
 
@@ -188,8 +190,8 @@ class Upkeeper:
             try:
                 while True:
                     report = await self._combine(key, self._packs_min(), may_hurry=True, is_at_rest=is_at_rest)
-                    if self._since_graph[key] >= GRAPH_PACKS:
-                        del self._since_graph[key]
+                    if (self._since_graph.peek(key) or 0) >= GRAPH_PACKS:
+                        self._since_graph.drop(key)
                         async with self._heavy:  # of a long history it is as much work as a large combination
                             await self.upkeep.write_commit_graph(key)
                     if not report.removed:
@@ -231,7 +233,7 @@ class Upkeeper:
         packs = await self.upkeep.packs(key)
         self._seen.put(key, len(packs))
         if is_graph_due(packs):
-            self._since_graph[key] = GRAPH_PACKS
+            self._since_graph.put(key, GRAPH_PACKS)
         running = self._busy.get(key, [])
         taken = {pack.name for chosen in running for pack in chosen}
         free = [pack for pack in packs if pack.name not in taken]
@@ -251,7 +253,7 @@ class Upkeeper:
             if not self._busy[key]:
                 del self._busy[key]
         self._seen.put(key, report.packs_after)
-        self._since_graph[key] += report.removed
+        self._since_graph.put(key, (self._since_graph.peek(key) or 0) + report.removed)
         log.info(
             "packs_combined",
             extra={
