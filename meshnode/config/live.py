@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import field, fields
+from types import SimpleNamespace
 from typing import Any, Final
 
 from meshnode.base.errors import Corrupt
@@ -45,9 +46,9 @@ class LiveSettings:
         self.own_keys: Final = frozenset(loaded.origins)
         """Each `section.key` that this node's file or environment sets."""
         self._now = Effective(config=loaded.config)
-        sections: dict[str, Any] = {
-            name: _Window(self, name) if name in _SHARED_SECTIONS else getattr(loaded.config, name) for name in SECTIONS
-        }
+        self._windows = {name: SimpleNamespace() for name in _SHARED_SECTIONS}
+        self._show()
+        sections: dict[str, Any] = {name: self._windows.get(name) or getattr(loaded.config, name) for name in SECTIONS}
         self.config: Final = Config(**sections)
         """The settings in force, for everyone who reads them at the moment of use."""
         self.unreadable = ""
@@ -73,6 +74,7 @@ class LiveSettings:
         before = self._now
         config, problems = overlay(self._own.config, self.own_keys, shared.values)
         self._now = Effective(config=config, shared=shared, problems=problems)
+        self._show()
         log.info(
             "settings_applied",
             extra={
@@ -85,6 +87,12 @@ class LiveSettings:
             if before.problems.get(key) != problem:
                 log.warning("setting_not_applied", extra={"key": key, "reason": problem})
 
+    def _show(self) -> None:
+        """Have each window say what its section does now."""
+        for name, window in self._windows.items():
+            section = getattr(self._now.config, name)
+            vars(window).update({one.name: getattr(section, one.name) for one in fields(section)})
+
     def origin(self, key: str) -> Origin:
         """Where the value of a `section.key` comes from at this moment."""
         own = self._own.origins.get(key)
@@ -92,19 +100,6 @@ class LiveSettings:
             return own
         is_shared = key in self._now.shared.values and key not in self._now.problems
         return Origin.CLUSTER if is_shared else Origin.DEFAULT
-
-
-class _Window:
-    """One section of the settings of whatever moment it is read at."""
-
-    __slots__ = ("_live", "_section")
-
-    def __init__(self, live: LiveSettings, section: str) -> None:
-        self._live = live
-        self._section = section
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(getattr(self._live.now.config, self._section), name)
 
 
 def _changes(before: Config, after: Config) -> list[str]:
