@@ -187,7 +187,7 @@ class GitTransport:
                     return await self._hand_over(node, request, small, known)
                 if node != self.site.own:
                     return await self.remote.receive_pack(node, replace(request, is_forwarded=True), body)
-                record = await self._open_for_push(request)
+                record = await self._open_for_push(request, known if node == nodes[0] else None)
             except OutcomeUnknown:
                 self.membership.suspect(node)
                 raise
@@ -241,10 +241,13 @@ class GitTransport:
 
     # ------------------------------------------------------------ pushes led by this node
 
-    async def _open_for_push(self, request: TransportRequest) -> Record | None:
-        """The record of a repository this node can lead a push to; None: the push will create it, or has."""
+    async def _open_for_push(self, request: TransportRequest, known: Record | None) -> Record | None:
+        """The record of a repository this node can lead a push to; None: the push will create it, or has.
+
+        `known`: the record, where it was read for this push just now.
+        """
         try:
-            record = await self.reader.find(request.name)
+            record = known or await self.reader.find(request.name)
         except RepositoryNotFound:
             if request.may_create and not request.since:
                 return None
