@@ -54,7 +54,7 @@ class Pushing:
 @pytest.fixture
 def released(tmp_path: Path) -> Iterator[Cluster]:
     """The released version's cluster, run by the released program, with everything that its last node had missed."""
-    base_port = find_base_port()
+    base_port = find_base_port(4)
     program = unpack_program(tmp_path / "released")
     with closing(Cluster(unpack_data(tmp_path, base_port), base_port=base_port, program=program)) as cluster:
         cluster.meshnode("up", "--detach", timeout_s=120)
@@ -116,3 +116,19 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_pushes(released: Clus
         "default_branch": "main",
         "exists": False,
     }
+
+
+@pytest.mark.parametrize("upgraded", [(4,), (1, 2, 3)], ids=["from older nodes", "to an older node"])
+def test_replicas_move_between_programs(released: Cluster, upgraded: tuple[int, ...]) -> None:
+    released.nodes = 4
+    released.up()
+    newer = Cluster(released.data, base_port=released.base_port, nodes=4)
+    for node in upgraded:
+        released.stop(node)
+        newer.start(node)
+    released.meshnode("node", "remove", "n3")
+    wait_until(lambda: len(newer.json("node", "list")) == 3, deadline_s=300, what="n3 is removed")
+    for name in shown_references():
+        assert {replica["node"] for replica in newer.json("repo", "show", name)["replicas"]} == {"n1", "n2", "n4"}
+        assert newer.meshnode("repo", "verify", name, check=False).returncode == 0
+    assert references(newer, 4) == shown_references()
