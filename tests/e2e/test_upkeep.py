@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.e2e.cluster import Cluster, git, list_refs
+from tests.e2e.history import Shape, make_repository
 
 PUSHES = 12
 
@@ -37,3 +39,45 @@ def test_packs_are_combined_on_every_replica_while_clients_clone(
     assert list_refs(tmp_path / "after") == list_refs(cluster.url(3, name))
     again = cluster.json("repo", "optimize", name)
     assert [replica["packs_before"] for replica in again["replicas"]] == [1, 1, 1]
+
+
+def test_clones_of_a_repository_in_one_large_pack_go_by_its_bitmap_and_get_no_more_than_they_asked_for(
+    cluster: Cluster, name: str, tmp_path: Path
+) -> None:
+    source = make_repository(tmp_path / "source.git", Shape(commits=2_000, branches=0, tags=0))
+    url, fork = cluster.url(1, name), cluster.url(2, f"{name}-fork")
+
+    def get(*arguments: str, cwd: Path = tmp_path) -> bool:
+        """Whether the server sent a stretch of its pack as it is, which takes a bitmap."""
+        said = git(arguments[0], "--progress", *arguments[1:], cwd=cwd).stderr
+        assert "warning" not in said
+        return re.search(r"pack-reused [1-9]", said) is not None
+
+    def count(place: str) -> int:
+        git("fsck", "--full", cwd=tmp_path / place)
+        return len(git("cat-file", "--batch-all-objects", "--batch-check", cwd=tmp_path / place).stdout.splitlines())
+
+    def reachable(tip: str) -> int:
+        return len(git("rev-list", "--objects", tip, cwd=source).stdout.splitlines())
+
+    commits = git("rev-list", "--first-parent", "main", cwd=source).stdout.split()
+    half = commits[len(commits) // 2]
+    git("push", "--quiet", url, f"{half}:refs/heads/main", cwd=source)
+    cluster.meshnode("repo", "fork", name, f"{name}-fork")
+    get("clone", "--bare", url, "early")
+    git("push", "--quiet", url, "main", cwd=source)
+    cluster.wait_consistent(name)
+    assert cluster.json("repo", "optimize", name)["ok"]
+
+    assert get("clone", "--bare", url, "whole")
+    assert get("clone", "--bare", fork, "fork")
+    assert not get("fetch", url, "main:main", cwd=tmp_path / "early")
+    assert not get("clone", "--bare", "--filter=blob:none", url, "partial")
+    assert not get("clone", "--bare", "--depth=1", url, "shallow")
+    assert [count("whole"), count("early"), count("fork")] == [reachable("main"), reachable("main"), reachable(half)]
+
+    later = git("commit-tree", "main^{tree}", "-p", "main", "-m", "later", cwd=source).stdout.strip()
+    git("push", "--quiet", url, f"{later}:refs/heads/main", cwd=source)
+    assert get("clone", "--bare", url, "later")
+    assert count("later") == reachable(later)
+    assert cluster.json("repo", "verify", name)["ok"]

@@ -39,6 +39,7 @@ _CONFIG: Final = (
     "gc.auto=0",
     "maintenance.auto=false",  # housekeeping is scheduled, never a side effect
     "core.hooksPath=/dev/null",
+    "pack.useBitmaps=false",  # clones ask for them; others would walk all that came after one was written
     "attr.tree=",  # git 2.43 to 2.45 look at every commit with the attributes that HEAD has just now
 )
 WORKING_DIRECTORY: Final = "/"

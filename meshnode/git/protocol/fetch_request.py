@@ -44,6 +44,8 @@ class FetchRequest:
     fingerprint: bytes = b""
     """Names a clone whose client says that it has nothing, once the whole request is there: the same for requests that
     differ only in who asks. b"" for all other requests."""
+    is_filtered: bool = False
+    """Whether such a clone wants objects left out."""
 
     async def pieces(self, check: Callable[[tuple[str, ...]], Awaitable[None]]) -> AsyncGenerator[bytes, None]:
         """The request, to be handed on. `check` sees what is asked for before git does, and raises where it may not be.
@@ -90,6 +92,7 @@ async def read_request(opening: list[Packet], reader: PacketReader, version: int
                     rest=rest,
                     wants=_wants_in(packets),
                     fingerprint=_fingerprint(packets),
+                    is_filtered=any(isinstance(one, bytes) and one.startswith(b"filter ") for one in packets),
                 )
     return FetchRequest(begun=bytes(begun), framing=framing, rest=rest, wants=_wants_in(packets))
 

@@ -63,6 +63,8 @@ _CONFIG: Final = ("uploadpack.allowFilter=true", "uploadpack.allowAnySHA1InWant=
 _CLONE_CONFIG: Final = (*_CONFIG, "pack.window=2")
 """Git looks for deltas between the objects of different packs anew for each clone. Nearly all that it finds are between neighbours: with
 its window of ten, the pack of a repository of source code is 1 % smaller and takes half as long again."""
+_WHOLE_CLONE_CONFIG: Final = (*_CLONE_CONFIG, "pack.useBitmaps=true")
+"""Not with a filter: a partial clone asks so for single files too, and git would read the whole bitmap for each."""
 
 _Run = Callable[[ReplicaKey, int, FetchRequest, Callable[[int], None]], AsyncGenerator[bytes, None]]
 
@@ -173,7 +175,7 @@ class UploadPackProtocol:
             git_dir=None,
             environment={"GIT_PROTOCOL": f"version={version}"},
             deadline_ms=self._limits.fetch_ms_max,
-            config=_CLONE_CONFIG if request.fingerprint else _CONFIG,
+            config=(_CLONE_CONFIG if request.is_filtered else _WHOLE_CLONE_CONFIG) if request.fingerprint else _CONFIG,
         )
         async with process:
             # Owned by this generator: it ends before the process is left.

@@ -49,7 +49,7 @@ def end_exchange(place: Path) -> None:
     replaces = read_file(place / _REPLACES)
     if replaces is not None:
         made, *old = replaces.decode("ascii", "replace").split("\n")
-        for suffix in (".pack", ".idx"):
+        for suffix in (".pack", ".bitmap", ".idx"):
             if (place / f"{made}{suffix}").exists():
                 durable.rename(place / f"{made}{suffix}", packs / f"{made}{suffix}")
         sync_directory(packs)

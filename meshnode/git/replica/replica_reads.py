@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import os
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
@@ -17,10 +18,13 @@ from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.files import on_disk
 from meshnode.git.replica.absent import absent_files
+from meshnode.git.replica.bitmaps import remove_damaged_bitmaps
 from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import Inspection, RefsSnapshot, ReplicaState
+
+log = logging.getLogger("meshnode.git")
 
 _SLOW_MS: Final = 3_600_000
 """Time for a walk over all objects; git/git's 841,000 take 7 s to list and a minute to check."""
@@ -93,6 +97,9 @@ class GitReplicaReader:
                 if not is_deep or absent:
                     return seen
                 place = await held.enter_async_context(frozen(self._replicas, state, refs))
+            git_dir = self._replicas.layout.repository(key)
+            if removed := await on_disk(remove_damaged_bitmaps, git_dir, state.object_format):
+                log.warning("damaged_bitmap_removed", extra={"repository": key.repository, "files": removed})
             return replace(seen, problems=tuple(await self._check_objects(place)))
 
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:

@@ -9,32 +9,36 @@ looked for by its name when that goes on. A reader that finds a pack gone looks 
 objects in the new one; git does so by itself. Checks that read packs one by one have them by names of their own
 (`frozen.py`).
 
-Bitmaps are not written: over one well-made pack they saved at most 24 % of a clone's CPU, and every new pack would
-need them written again.
+Where all packs of a large replica become one, it gets a bitmap, by which a clone begins without walking the history. Later packs
+leave it good; a fork has that of its parent.
 
 Source: git-pack-objects(1), git-commit-graph(1), gitformat-pack(5).
 """
 
 from __future__ import annotations
 
-import contextlib
+import logging
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
 from heapq import merge
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import Corrupt, MeshError, RepositoryNotFound
+from meshnode.base.errors import Corrupt, MeshError, ReplicaBehind, RepositoryNotFound
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk, remove_tree
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
+from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.journal import HASH_BYTES, read_journal
 from meshnode.git.replica.packs import pack_names
 from meshnode.git.replica.removal import tidy_after_upkeep
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import UpkeepReport
+
+log = logging.getLogger("meshnode.git")
 
 COMBINE_MS: Final = 3_600_000
 GRAPH_MS: Final = 600_000
@@ -44,6 +48,8 @@ is soon combined again.
 """
 DELTA_WINDOW: Final = 4
 """Objects that each one is tried against. Git's own ten take up to twice as long, for packs of source code that are 1 % smaller."""
+BITMAP_OBJECTS_MIN: Final = 10_000
+"""Fewer are walked in a twentieth of a second."""
 NICENESS: Final = 10
 """Work that is not urgent gets a tenth of what a node gets where both want the processor, and all that is left over."""
 _INDEXES_AT_ONCE: Final = 64
@@ -88,7 +94,11 @@ class GitUpkeep:
         self._places.add(place)
         try:
             await on_disk(durable.make_directory, place)
-            made = await self._pack(key, place, sorted(names), has_deltas=has_deltas, is_urgent=is_urgent)
+            is_all = names == {pack.name for pack in before} and state.fork_parent is None
+            made = ""
+            if is_all and sum(pack.objects for pack in packs) >= BITMAP_OBJECTS_MIN:
+                made = await self._pack_with_bitmap(key, place, is_urgent=is_urgent)
+            made = made or await self._pack(key, place, sorted(names), has_deltas=has_deltas, is_urgent=is_urgent)
             old = await self._put_in_place(key, place, made, sorted(names - {made}), state.object_format)
         finally:
             self._places.discard(place)
@@ -121,6 +131,27 @@ class GitUpkeep:
         )
         await on_disk(_touch, _graph_of(self._replicas.layout.objects(key)))
 
+    async def _pack_with_bitmap(self, key: ReplicaKey, place: Path, *, is_urgent: bool) -> str:
+        """Every object that the replica has now; "" where its references are not settled, or lead to what git cannot read.
+
+        Git writes a bitmap only where it walks from all references itself.
+        """
+        args = ["pack-objects", "--all", "--keep-unreachable", "--write-bitmap-index", "--delta-base-offset"]
+        args += [f"--window={DELTA_WINDOW}", "-q", str(place / "pack")]
+        try:
+            refs = (await self._replicas.snapshot(key)).refs  # first: what they lead to is there by then
+            async with AsyncExitStack() as held:
+                async with self._replicas.lock(key):
+                    state = await self._replicas.load_locked(key)
+                    if state is None:
+                        return ""
+                    still = await held.enter_async_context(frozen(self._replicas, state, refs))
+                said = await self._run(key, args, b"", COMBINE_MS, 0 if is_urgent else NICENESS, seen=still)
+        except (Corrupt, ReplicaBehind) as error:
+            log.info("bitmap_not_written", extra={"repository": key.repository, "error": str(error)})
+            return ""
+        return f"pack-{said.decode().strip()}"
+
     async def _pack(
         self, key: ReplicaKey, place: Path, names: Sequence[str], *, has_deltas: bool, is_urgent: bool
     ) -> str:
@@ -136,7 +167,12 @@ class GitUpkeep:
         try:
             await on_disk(_link_packs, self._replicas.layout.packs(key), names, objects / "pack")
             said = await self._run(
-                key, args, stdin, COMBINE_MS, 0 if is_urgent else NICENESS, GIT_OBJECT_DIRECTORY=str(objects)
+                key,
+                args,
+                stdin,
+                COMBINE_MS,
+                0 if is_urgent else NICENESS,
+                environment={"GIT_OBJECT_DIRECTORY": str(objects)},
             )
         finally:
             self._replicas.end_workshop(objects)
@@ -144,16 +180,25 @@ class GitUpkeep:
         return f"pack-{said.decode().strip()}"
 
     async def _run(
-        self, key: ReplicaKey, args: Sequence[str], stdin: bytes, deadline_ms: int, niceness: int, **environment: str
+        self,
+        key: ReplicaKey,
+        args: Sequence[str],
+        stdin: bytes,
+        deadline_ms: int,
+        niceness: int,
+        *,
+        seen: Path | None = None,
+        environment: Mapping[str, str] | None = None,
     ) -> bytes:
+        """Run git for a replica; `seen` is the directory that it takes for the repository, where that is another."""
         git_dir = self._replicas.layout.repository(key)
         try:
             with durable.by_git(args[0], git_dir, stdin):
                 done = await self._replicas.commands.run(
                     args,
-                    git_dir=git_dir,
+                    git_dir=seen or git_dir,
                     stdin=stdin,
-                    environment={"GIT_NO_REPLACE_OBJECTS": "1", **environment},
+                    environment={"GIT_NO_REPLACE_OBJECTS": "1", **(environment or {})},
                     deadline_ms=deadline_ms,
                     config=_CONFIG,
                     niceness=niceness,
@@ -218,7 +263,7 @@ def _graph_of(objects: Path) -> Path:
 
 def _touch(graph: Path) -> None:
     """Note that the graph is up to date: git leaves it alone where no commit is new, and the next look would ask for it again."""
-    with contextlib.suppress(FileNotFoundError):
+    with suppress(FileNotFoundError):
         os.utime(graph)
 
 
