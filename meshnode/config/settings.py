@@ -247,8 +247,8 @@ class RebalanceSettings:
     replicas_per_s_max: int = 30
     """New replicas that this node begins to fill in a second: small ones cost processor time at each node, not bytes. 0: no bound."""
     share_percent: int = 10
-    """Part of the time in which this node fills small replicas while it, or a node it fetches from, serves users; it begins four a
-    second at least. 100: moves never give way."""
+    """Part of the time in which this node fills small replicas while it, or a node it fetches from, serves users; it waits 250 ms
+    at most for that. 100: moves never give way."""
     drop_after_ms: int = 10_000
     """How long nobody may have read a copy that has left its partition before it goes; longer than others take to
     hear of the change."""

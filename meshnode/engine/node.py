@@ -222,6 +222,7 @@ class NodeEngine:
         )
         self.age = CatalogAge(site=self.site, disk=world.disk, records=self.records, on_older=world.on_refused)
         self.participant = Participant(own=own, replicas=self.replicas, on_damaged=self._on_damaged, meter=world.meter)
+        self._pace = FillPace(self.site, self.membership, self.records, self.activity, rebalance)
         self.repairer = Repairer(
             site=self.site,
             records=self.records,
@@ -232,7 +233,7 @@ class NodeEngine:
                 peers=self.peers,
                 entropy=world.entropy,
                 meter=world.meter,
-                pace=FillPace(self.site, self.membership, self.records, self.activity, rebalance),
+                pace=self._pace,
             ),
             activity=self.activity,
             age=self.age,
@@ -331,19 +332,7 @@ class NodeEngine:
             slots=KeyedLocks(limits),
         )
         self.shared = SharedRounds(self.writer, limits)
-        steps = MoveSteps(world.catalog, self.records)
-        self.mover = Mover(
-            site=self.site,
-            membership=self.membership,
-            steps=steps,
-            records=PartitionRecords(catalog=world.catalog, index=self.index, feed=self.record_feed),
-            removal=Removal(catalog=world.catalog, steps=steps),
-            absent_nodes=AbsentNodes(own=own, peers=self.peers, clock=world.clock),
-            lease=DutyLease(own=own, catalog=world.catalog, lease_ms=replication.lease_ms),
-            catalog_gc=CatalogGc(catalog=world.catalog, clock=world.clock),
-            raise_format=FormatRaise(site=self.site, membership=self.membership, audit=self.audit).run_if_due,
-            settings=rebalance,
-        )
+        self.mover = self._make_mover(replication, rebalance)
         self.moves = MoveOrders(catalog=world.catalog, membership=self.membership, mover=self.mover, clock=world.clock)
         self.read_replicas = ReadReplicaOrders(records=self.records, membership=self.membership, mover=self.mover)
         self.factors = RepositoryFactors(
@@ -426,6 +415,22 @@ class NodeEngine:
 
         self.feed, self.write_log = self._make_histories()
 
+    def _make_mover(self, replication: ReplicationSettings, rebalance: RebalanceSettings) -> Mover:
+        """What plans moves, while this node has the lease for it."""
+        steps = MoveSteps(self.world.catalog, self.records)
+        return Mover(
+            site=self.site,
+            membership=self.membership,
+            steps=steps,
+            records=PartitionRecords(catalog=self.world.catalog, index=self.index, feed=self.record_feed),
+            removal=Removal(catalog=self.world.catalog, steps=steps),
+            absent_nodes=AbsentNodes(own=self.own, peers=self.peers, clock=self.world.clock),
+            lease=DutyLease(own=self.own, catalog=self.world.catalog, lease_ms=replication.lease_ms),
+            catalog_gc=CatalogGc(catalog=self.world.catalog, clock=self.world.clock),
+            raise_format=FormatRaise(site=self.site, membership=self.membership, audit=self.audit).run_if_due,
+            settings=rebalance,
+        )
+
     def _make_histories(self) -> tuple[Feed, WriteLog]:
         """What tells of rounds that are over: to who follows them, and to who looks back."""
         remembered = RememberedRounds(
@@ -488,7 +493,7 @@ class NodeEngine:
                 residents=self.mover.records,
                 store=self.world.disk.store,
                 first_use=self.first_use,
-                activity=self.activity,
+                pace=self._pace,
             )
             self.supervisor.keep("first-looks-for-moves", looks.run)
         if self.positions is not None:

@@ -3,7 +3,7 @@
     a partition is being filled, or left --> its records, its directories --> first looks --> the node's lease names it
 
 Once is enough: what comes to live in a partition later was created since the start. A family that moves out gets a new number.
-The looks follow each other without a rest, unless the node serves users.
+The looks follow each other without a rest, unless the move gives way to users (`pace.py`).
 """
 
 from __future__ import annotations
@@ -18,14 +18,13 @@ from meshnode.base.ids import PartitionId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.moves import is_counted_on_soon
 from meshnode.core.round import ReplicaKey
-from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.intervals import rest
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.partition_records import PartitionRecords
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.first_use import REST_FACTOR, RETRY_MS, FirstUse
-from meshnode.engine.replica.pace import GAP_MAX_MS
+from meshnode.engine.replica.pace import GAP_MAX_MS, FillPace
 from meshnode.ports import ReplicaStore
 
 log = logging.getLogger("meshnode.engine")
@@ -45,7 +44,7 @@ class LooksForMoves:
     residents: PartitionRecords
     store: ReplicaStore
     first_use: FirstUse
-    activity: NodeActivity
+    pace: FillPace
     _looked: set[PartitionId] = field(default_factory=set, init=False)
     _again_ms: dict[PartitionId, int] = field(default_factory=dict, init=False)
     """When partitions are tried again in which something could not be looked at."""
@@ -96,6 +95,7 @@ class LooksForMoves:
         except MeshError as error:
             log.info("first_look_postponed", extra={"repository": key.repository, "error": str(error)})
             return False
-        if self.activity.serves_users():
+        partition = self.membership.partitions().get(self.records.partition_of(key))
+        if partition is not None and self.pace.gives_way(partition):
             await rest(self.site.clock, REST_FACTOR, since_ms=since_ms, most_ms=GAP_MAX_MS)
         return True

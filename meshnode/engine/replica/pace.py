@@ -82,13 +82,15 @@ class FillPace:
         """Note that a node that this one fetches from has just served users."""
         self._heard_until_ms = self._clock.monotonic_ms() + HEARD_MS
 
+    def gives_way(self, partition: Partition) -> bool:
+        """Whether what this node does for the move of a partition is to leave time to users now."""
+        has_users = self._activity.serves_users() or self._clock.monotonic_ms() < self._heard_until_ms
+        is_whole = self._membership.online().keys() >= set(partition.replicas)
+        return has_users and is_whole and self._settings.share_percent < 100
+
     def _gap_ms(self, partition: Partition) -> int:
         """Least time from one beginning to the next, for the sake of users."""
-        percent = self._settings.share_percent
-        has_users = self._activity.serves_users() or self._clock.monotonic_ms() < self._heard_until_ms
-        if percent == 100 or not has_users or not self._membership.online().keys() >= set(partition.replicas):
-            return 0
-        return min(GAP_MAX_MS, self._took_ms * 100 // percent)
+        return min(GAP_MAX_MS, self._took_ms * 100 // self._settings.share_percent) if self.gives_way(partition) else 0
 
     def _filled_in(self, key: ReplicaKey) -> Partition | None:
         """The replica's partition, where this node is being filled in it."""

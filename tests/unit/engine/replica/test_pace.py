@@ -12,6 +12,8 @@ from meshnode.base.ids import NodeId
 from meshnode.config import RebalanceSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import SERVING_MS, NodeActivity
+from meshnode.engine.replica.first_use import REST_FACTOR
+from meshnode.engine.replica.looks_for_moves import LooksForMoves
 from meshnode.engine.replica.pace import GAP_MAX_MS, HEARD_MS, FillPace
 from tests.sim.virtual_time import VirtualClock, run_virtual
 from tests.unit.core.builders import N1, N2, N3, N4, PARTITION, REPOSITORY, a_partition
@@ -27,10 +29,13 @@ class Scene:
         self.activity = NodeActivity(self.clock)
         self.online = dict.fromkeys((N1, N2, N3, N4))
         partitions = {PARTITION: a_partition(N1, N2, N3, joining=(N4,))}
+        self.site = a_site(own, clock=self.clock)
+        self.membership = SimpleNamespace(partitions=lambda: partitions, online=lambda: self.online)
+        self.records = SimpleNamespace(partition_of=lambda key: key.home)
         self.pace = FillPace(
-            a_site(own, clock=self.clock),
-            SimpleNamespace(partitions=lambda: partitions, online=lambda: self.online),
-            SimpleNamespace(partition_of=lambda key: key.home),
+            self.site,
+            self.membership,
+            self.records,
             self.activity,
             RebalanceSettings(**{"replicas_per_s_max": 0, **settings}),
         )
@@ -131,6 +136,31 @@ def test_a_move_that_brings_back_a_missing_copy_gives_way_to_nobody() -> None:
         return await scene.gaps_ms(10)
 
     assert run_virtual(story()) == {0}
+
+
+@pytest.mark.parametrize(
+    ("has_users", "percent", "offline", "rests"),
+    [(True, 10, None, True), (False, 10, None, False), (True, 100, None, False), (True, 10, N3, False)],
+)
+def test_looks_that_a_move_waits_for_give_way_when_its_fills_would(has_users, percent, offline, rests) -> None:
+    async def story() -> int:
+        scene = Scene(N1, share_percent=percent)
+        scene.online.pop(offline, None)
+        if has_users:
+            scene.activity.note_read()
+        looks = LooksForMoves(
+            site=scene.site,
+            membership=scene.membership,
+            records=scene.records,
+            residents=None,
+            store=None,
+            first_use=SimpleNamespace(ready=lambda _: scene.clock.sleep(10)),
+            pace=scene.pace,
+        )
+        assert await looks._is_looked_at(KEY)
+        return scene.clock.monotonic_ms()
+
+    assert run_virtual(story()) == 10 + rests * 10 * REST_FACTOR
 
 
 def test_a_fill_that_fails_or_is_given_up_keeps_no_other_waiting() -> None:
