@@ -53,7 +53,7 @@ def _large(bench: Bench) -> None:
     def push(url: str, number: int) -> float:
         return seconds_of_git("push", "--quiet", "--mirror", url.format(number=number), cwd=source)
 
-    rounds = bench.rounds(3)
+    rounds = bench.rounds(10)
     for number in range(rounds):
         bench.baseline.create(f"bench/large-{number}")
     ours, other, checked = interleave(
