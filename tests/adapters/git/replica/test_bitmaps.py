@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
+import os
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from meshnode.base.errors import Corrupt
+from meshnode.git.disk import durable
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.stores import Stores
 from meshnode.git.replica.upkeep import BITMAP_OBJECTS_MIN
+from tests.adapters.git.processes import children
 from tests.adapters.git.replica.test_upkeep import add_pack, many_packs, objects
 from tests.contract.replica_fixtures import KEY, MAIN, GitTestDisk, Writes, git, git_disk, make_source, source, write
 
@@ -78,7 +85,7 @@ async def test_packs_are_combined_without_one_where_references_lead_to_what_is_g
     assert (objects(repository), bitmaps(git_disk)) == (before, [])
 
 
-@pytest.mark.parametrize("harm", ["a bit", "cut", "empty"])
+@pytest.mark.parametrize("harm", ["a bit", "cut", "empty", "unreadable"])
 async def test_a_deep_look_removes_a_damaged_bitmap_and_finds_the_replica_sound(
     git_disk: GitTestDisk, harm: str
 ) -> None:
@@ -88,6 +95,51 @@ async def test_a_deep_look_removes_a_damaged_bitmap_and_finds_the_replica_sound(
     (path,) = bitmaps(git_disk)
     data = path.read_bytes()
     path.unlink()
-    path.write_bytes({"a bit": data[:60] + bytes([data[60] ^ 1]) + data[61:], "cut": data[:-1], "empty": b""}[harm])
+    if harm == "unreadable":
+        path.symlink_to("/proc/self/mem")  # of this process; nothing lies at address 0, so a read ends with EIO
+    else:
+        path.write_bytes({"a bit": data[:60] + bytes([data[60] ^ 1]) + data[61:], "cut": data[:-1], "empty": b""}[harm])
     assert (await stores.reader.inspect(KEY, is_deep=True)).problems == ()
     assert bitmaps(git_disk) == []
+
+
+@pytest.mark.parametrize("suffix", [".pack", ".bitmap", ".idx"])
+async def test_an_exchange_that_broke_off_at_any_file_is_ended_by_the_next_one(
+    git_disk: GitTestDisk, suffix: str
+) -> None:
+    stores = await many_packs(git_disk)
+    repository = git_disk.repository(KEY)
+    add_many(repository)
+    before = objects(repository)
+
+    @contextmanager
+    def broken(change):
+        if change.kind == "rename" and change.path.suffix == suffix:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        yield
+
+    durable.observe(broken)
+    try:
+        with pytest.raises(Corrupt):
+            await combine_all(stores)
+    finally:
+        durable.observe(None)
+    assert objects(repository) == before
+    await combine_all(stores)
+    assert (objects(repository), len(bitmaps(git_disk))) == (before, 1)
+    git("rev-list", "--test-bitmap", MAIN, git_dir=repository)
+
+
+async def test_a_combination_that_is_cancelled_while_git_packs_leaves_nothing(git_disk: GitTestDisk) -> None:
+    stores = await many_packs(git_disk)
+    add_many(git_disk.repository(KEY))
+    packs = await stores.upkeep.packs(KEY)
+    await stores.reader.snapshot(KEY)  # so that the next process is the one that packs
+    combining = asyncio.ensure_future(stores.upkeep.combine(KEY, packs))
+    while not children() and not combining.done():  # noqa: ASYNC110 - a process has no event to wait for
+        await asyncio.sleep(0)
+    combining.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await combining
+    assert (await stores.upkeep.packs(KEY), bitmaps(git_disk), children()) == (packs, [], [])
+    assert list((git_disk.data / "incoming").iterdir()) == []
