@@ -100,7 +100,8 @@ class NodeParts:
         self.packs = PackAdmission(config.limits)
         self.tls = open_tls(config, self.clock)
         self.https = open_https(config, self.clock)
-        commands = GitCommands()
+        # Clones ask for bitmaps; others would walk all that came after one was written (docs/adr/0013).
+        commands = GitCommands(config=("pack.useBitmaps=false",))
         layout = Layout(config.node.data)
         self.queries = Queries(commands, layout)
         self.objects = ObjectPool(commands, layout)

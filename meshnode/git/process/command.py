@@ -39,7 +39,6 @@ _CONFIG: Final = (
     "gc.auto=0",
     "maintenance.auto=false",  # housekeeping is scheduled, never a side effect
     "core.hooksPath=/dev/null",
-    "pack.useBitmaps=false",  # clones ask for them; others would walk all that came after one was written
     "attr.tree=",  # git 2.43 to 2.45 look at every commit with the attributes that HEAD has just now
 )
 WORKING_DIRECTORY: Final = "/"
@@ -65,8 +64,12 @@ class Completed:
 class GitCommands:
     """Git processes with bounds: how many at once, how many waiting, for how long, how much output."""
 
-    def __init__(self, *, concurrency_max: int = 32, streams_max: int = 256, queue_max: int = 4_096) -> None:
+    def __init__(
+        self, *, concurrency_max: int = 32, streams_max: int = 256, queue_max: int = 4_096, config: Sequence[str] = ()
+    ) -> None:
         """Bound `run` and `open` apart, so that long transfers never keep short commands waiting.
+
+        `config` holds for every process that is not told otherwise.
 
         Raises:
             MeshError: there is no git on the PATH.
@@ -78,6 +81,7 @@ class GitCommands:
         self._git = git
         self._stdbuf = shutil.which("stdbuf", path=path)
         self._path = path
+        self._config = (*_CONFIG, *config)
         self._inherited: tuple[int, ...] = ()
         self._runs = _Places(concurrency_max, queue_max)
         self._streams = _Places(streams_max, queue_max)
@@ -235,9 +239,9 @@ class GitCommands:
             "GIT_CONFIG_NOSYSTEM": "1",
             "GIT_CONFIG_GLOBAL": os.devnull,
             "GIT_TERMINAL_PROMPT": "0",
-            "GIT_CONFIG_COUNT": str(len(_CONFIG) + len(config)),
+            "GIT_CONFIG_COUNT": str(len(self._config) + len(config)),
         }
-        for number, setting in enumerate((*_CONFIG, *config)):
+        for number, setting in enumerate((*self._config, *config)):
             result[f"GIT_CONFIG_KEY_{number}"], _, result[f"GIT_CONFIG_VALUE_{number}"] = setting.partition("=")
         if git_dir is not None:
             result["GIT_DIR"] = str(git_dir.absolute())

@@ -37,7 +37,7 @@ CLEAN_UP_S: Final = 30.0
 """How long git may take to end a push whose client has gone, with all that it has of it; then it is killed."""
 _SERVED_BY: Final = {GitService.UPLOAD_PACK: "http.uploadpack", GitService.RECEIVE_PACK: "http.receivepack"}
 _NO: Final = frozenset({"false", "no", "off", "0", ""})
-_FETCH_CONFIG: Final = ("uploadpack.allowFilter=true", "uploadpack.allowAnySHA1InWant=true", "pack.useBitmaps=true")
+_FETCH_CONFIG: Final = ("uploadpack.allowFilter=true", "uploadpack.allowAnySHA1InWant=true")
 _PUSH_CONFIG: Final = (
     "core.fsync=all",
     "receive.autogc=false",  # whoever owns the repository looks after it
