@@ -173,6 +173,14 @@ def test_a_request_key_is_its_callers_own_and_stands_for_one_write() -> None:
         await writes.update_refs(RepositoryName(NAME), heads[:1], request_key="2", actor="t")
         with pytest.raises(InvalidRequest, match="another write"):
             await writes.update_refs(RepositoryName(NAME), heads[1:], request_key="2", actor="t")
+        other = RepositoryName("a/other")
+        await writes.rename(RepositoryName(NAME), other, request_key="3", actor="t")
+        await writes.fork(other, RepositoryName(NAME), request_key="4", actor="t")
+        made = RepositoryName("a/made")
+        await writes.create(made, object_format="sha1", default_branch=None, request_key="5", actor="t")
+        for name, key in ((other, "3"), (RepositoryName(NAME), "4"), (made, "5")):  # these rounds list no branch
+            with pytest.raises(InvalidRequest, match="another write"):
+                await writes.update_refs(name, [change], request_key=key, actor="t")
 
     play(story)
 

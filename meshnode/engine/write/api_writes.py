@@ -378,7 +378,8 @@ class ApiWrites:
             raise refusal
         wanted = {change.name: change.new or None for change in changes}
         made = done.edits if HEAD in wanted else [edit for edit in done.edits if edit.name != HEAD]
-        if any(edit.name not in wanted or edit.new != wanted[edit.name] for edit in made):
+        is_other = any(edit.name not in wanted or edit.new != wanted[edit.name] for edit in made)
+        if is_other or done.kind is not WriteKind.UPDATE:
             raise InvalidRequest("the request key was used for another write", request_key=request.request_key)
         return WriteResult(record=record, round_id=done.round_id, generation=done.generation, is_repetition=True)
 
