@@ -31,10 +31,12 @@ from meshnode.base.ids import (
 )
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.decoding import Fields, decode, optional_text
-from meshnode.core.formats import SHARED_ROUNDS, level_of
+from meshnode.core.formats import INHERITED_REFS, SHARED_ROUNDS, level_of
 from meshnode.core.keys import encode_json
 from meshnode.core.refs import RefEdit
 
+EDITS_MAX: Final = 500_000
+"""Edits of one round that a peer takes."""
 EDITS_PER_MS: Final = 4
 """A tenth of what a machine does that has nothing else to do."""
 SHARES_MAX: Final = 255
@@ -106,6 +108,9 @@ class Round:
     shares: tuple[Share, ...] = ()
     """Each write's part of the round, where it carries several. Only where the cluster's level allows
     `SHARED_ROUNDS`."""
+    inherited: int = 0
+    """Not 0: a fork without edits, which has its parent's references at `fork_generation`, about so many. Only where the cluster's
+    level allows `INHERITED_REFS`."""
 
     def writes(self) -> tuple[Round, ...]:
         """Each write as if it had had the round to itself, in order: for whoever tells people what was written."""
@@ -130,12 +135,17 @@ class Round:
     @property
     def extra_ms(self) -> int:
         """How much longer than for a small round to wait for what is done for each edit, on a slow and busy machine too."""
-        return len(self.edits) // EDITS_PER_MS
+        return (len(self.edits) + self.inherited) // EDITS_PER_MS
 
     @property
     def key(self) -> ReplicaKey:
         """The replica this round writes to."""
         return ReplicaKey(self.home, self.repository)
+
+    @property
+    def parent_key(self) -> ReplicaKey | None:
+        """The replica that this round makes a fork of; None where it makes none."""
+        return ReplicaKey(self.home, self.fork_parent) if self.fork_parent and self.kind is WriteKind.CREATE else None
 
     @property
     def generation(self) -> Generation:
@@ -162,7 +172,7 @@ def encode_round(round_: Round) -> bytes:
     """A round as JSON, for journals and histories."""
     return encode_json(
         {
-            "v": SHARED_ROUNDS if round_.shares else level_of(round_.name, is_head_chosen=round_.is_head_chosen),
+            "v": _level(round_),
             "round_id": round_.round_id,
             "repository": round_.repository,
             "partition": round_.home,
@@ -183,8 +193,15 @@ def encode_round(round_: Round) -> bytes:
             "created_at_ms": round_.created_at_ms,
             **({"is_head_chosen": True} if round_.is_head_chosen else {}),
             **({"shares": [[one.request_key, one.actor, one.edits] for one in round_.shares]} if round_.shares else {}),
+            **({"inherited": round_.inherited} if round_.inherited else {}),
         }
     )
+
+
+def _level(round_: Round) -> int:
+    if round_.inherited:
+        return INHERITED_REFS
+    return SHARED_ROUNDS if round_.shares else level_of(round_.name, is_head_chosen=round_.is_head_chosen)
 
 
 def decode_round(value: bytes) -> Round:
@@ -195,7 +212,7 @@ def decode_round(value: bytes) -> Round:
 def _round(fields: Fields) -> Round:
     fork_generation = fields.optional_number("fork_generation")
     edits = tuple(_edit(item) for item in fields.items("edits"))
-    return Round(
+    round_ = Round(
         round_id=fields.parsed("round_id", parse_round_id),
         repository=fields.parsed("repository", parse_repository_id),
         home=parse_partition_id(fields.number("partition")),
@@ -216,7 +233,20 @@ def _round(fields: Fields) -> Round:
         created_at_ms=fields.number("created_at_ms"),
         is_head_chosen=fields.has("is_head_chosen") and fields.truth("is_head_chosen"),
         shares=checked_shares(map(_share, fields.items("shares")), edits) if fields.has("shares") else (),
+        inherited=fields.number("inherited") if fields.has("inherited") else 0,
     )
+    check_inherited(round_)
+    return round_
+
+
+def check_inherited(round_: Round) -> None:
+    """Check that a round which inherits references is a fork, and brings nothing else. Raises ValueError."""
+    if not round_.inherited:
+        return
+    if round_.parent_key in (None, round_.key) or not round_.fork_generation or round_.base_generation:
+        raise ValueError("only a fork inherits references")
+    if round_.edits or round_.has_pack:
+        raise ValueError("a fork that inherits references has neither edits nor objects")
 
 
 def checked_shares(shares: Iterable[Share], edits: Sized) -> tuple[Share, ...]:

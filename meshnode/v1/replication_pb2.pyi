@@ -27,7 +27,7 @@ class RefEdit(_message.Message):
     def __init__(self, name: _Optional[str] = ..., old: _Optional[str] = ..., new: _Optional[str] = ...) -> None: ...
 
 class Round(_message.Message):
-    __slots__ = ("round_id", "key", "kind", "base_generation", "base_round_id", "edits", "refs_digest", "name", "object_format", "coordinator", "request_key", "actor", "fork_root", "fork_parent", "fork_generation", "has_pack", "created_at_ms", "head_chosen", "shares")
+    __slots__ = ("round_id", "key", "kind", "base_generation", "base_round_id", "edits", "refs_digest", "name", "object_format", "coordinator", "request_key", "actor", "fork_root", "fork_parent", "fork_generation", "has_pack", "created_at_ms", "head_chosen", "shares", "inherited")
     ROUND_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
@@ -47,6 +47,7 @@ class Round(_message.Message):
     CREATED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     HEAD_CHOSEN_FIELD_NUMBER: _ClassVar[int]
     SHARES_FIELD_NUMBER: _ClassVar[int]
+    INHERITED_FIELD_NUMBER: _ClassVar[int]
     round_id: str
     key: ReplicaKey
     kind: str
@@ -66,7 +67,8 @@ class Round(_message.Message):
     created_at_ms: int
     head_chosen: bool
     shares: _containers.RepeatedCompositeFieldContainer[RoundShare]
-    def __init__(self, round_id: _Optional[str] = ..., key: _Optional[_Union[ReplicaKey, _Mapping]] = ..., kind: _Optional[str] = ..., base_generation: _Optional[int] = ..., base_round_id: _Optional[str] = ..., edits: _Optional[_Iterable[_Union[RefEdit, _Mapping]]] = ..., refs_digest: _Optional[str] = ..., name: _Optional[str] = ..., object_format: _Optional[str] = ..., coordinator: _Optional[str] = ..., request_key: _Optional[str] = ..., actor: _Optional[str] = ..., fork_root: _Optional[str] = ..., fork_parent: _Optional[str] = ..., fork_generation: _Optional[int] = ..., has_pack: _Optional[bool] = ..., created_at_ms: _Optional[int] = ..., head_chosen: _Optional[bool] = ..., shares: _Optional[_Iterable[_Union[RoundShare, _Mapping]]] = ...) -> None: ...
+    inherited: int
+    def __init__(self, round_id: _Optional[str] = ..., key: _Optional[_Union[ReplicaKey, _Mapping]] = ..., kind: _Optional[str] = ..., base_generation: _Optional[int] = ..., base_round_id: _Optional[str] = ..., edits: _Optional[_Iterable[_Union[RefEdit, _Mapping]]] = ..., refs_digest: _Optional[str] = ..., name: _Optional[str] = ..., object_format: _Optional[str] = ..., coordinator: _Optional[str] = ..., request_key: _Optional[str] = ..., actor: _Optional[str] = ..., fork_root: _Optional[str] = ..., fork_parent: _Optional[str] = ..., fork_generation: _Optional[int] = ..., has_pack: _Optional[bool] = ..., created_at_ms: _Optional[int] = ..., head_chosen: _Optional[bool] = ..., shares: _Optional[_Iterable[_Union[RoundShare, _Mapping]]] = ..., inherited: _Optional[int] = ...) -> None: ...
 
 class RoundShare(_message.Message):
     __slots__ = ("request_key", "actor", "edits")

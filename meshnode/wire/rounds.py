@@ -27,14 +27,12 @@ from meshnode.base.ids import (
     parse_round_id,
 )
 from meshnode.core.refs import RefEdit
-from meshnode.core.round import ReplicaKey, Round, Share, WriteKind, checked_shares
+from meshnode.core.round import EDITS_MAX, ReplicaKey, Round, Share, WriteKind, check_inherited, checked_shares
 from meshnode.v1 import replication_pb2
 from meshnode.wire.reads import actor_of, generation_of, request_key_of
 
 EDITS_PER_MESSAGE: Final = 2_000
 """2,000 edits with names of the longest kind stay below 3 MiB; usual ones are 300 KiB."""
-EDITS_MAX: Final = 500_000
-"""Edits of one round: a fork of a repository with half a million references."""
 
 
 def key_message(key: ReplicaKey) -> replication_pb2.ReplicaKey:
@@ -74,6 +72,7 @@ def round_messages(round_: Round) -> Iterator[tuple[replication_pb2.Round, bool]
         has_pack=round_.has_pack,
         created_at_ms=round_.created_at_ms,
         head_chosen=round_.is_head_chosen,
+        inherited=round_.inherited,
         shares=[
             replication_pb2.RoundShare(request_key=one.request_key, actor=one.actor, edits=one.edits)
             for one in round_.shares
@@ -123,7 +122,10 @@ class RoundAssembler:
             return None
         first, edits = self._first, tuple(self._edits.values())
         self._first, self._edits = None, {}
-        return _round_of(first, edits)
+        try:
+            return _round_of(first, edits)
+        except ValueError as error:
+            raise InvalidRequest(f"malformed round: {error}", round=first.round_id[:100]) from error
 
 
 def _edit_of(message: replication_pb2.RefEdit) -> RefEdit:
@@ -137,7 +139,8 @@ def _edit_of(message: replication_pb2.RefEdit) -> RefEdit:
 def _round_of(message: replication_pb2.Round, edits: tuple[RefEdit, ...]) -> Round:
     key = key_of(message.key)
     fork_generation = generation_of(message.fork_generation)
-    return Round(
+    shares = (Share(request_key_of(one.request_key), actor_of(one.actor), one.edits) for one in message.shares)
+    round_ = Round(
         round_id=parse_round_id(message.round_id),
         repository=key.repository,
         home=key.home,
@@ -157,17 +160,11 @@ def _round_of(message: replication_pb2.Round, edits: tuple[RefEdit, ...]) -> Rou
         has_pack=message.has_pack,
         created_at_ms=message.created_at_ms,
         is_head_chosen=message.head_chosen,
-        shares=_shares_of(message, edits),
+        shares=checked_shares(shares, edits),
+        inherited=message.inherited,
     )
-
-
-def _shares_of(message: replication_pb2.Round, edits: tuple[RefEdit, ...]) -> tuple[Share, ...]:
-    try:
-        return checked_shares(
-            (Share(request_key_of(one.request_key), actor_of(one.actor), one.edits) for one in message.shares), edits
-        )
-    except ValueError as error:
-        raise InvalidRequest(f"malformed round: {error}", round=message.round_id[:100]) from error
+    check_inherited(round_)
+    return round_
 
 
 def _kind_of(text: str) -> WriteKind:

@@ -281,6 +281,18 @@ class Writes:
         """The CREATE of an empty repository."""
         return self.draft(WriteKind.CREATE, {HEAD: symbolic(MAIN)}, **fields)
 
+    def inherit(self, parent: Writes) -> Round:
+        """The CREATE of a fork that takes the references which `parent` has now."""
+        self.refs, self.name = dict(parent.refs), RepositoryName("project/fork")
+        return self.draft(
+            WriteKind.CREATE,
+            refs_digest=parent.digest,
+            inherited=len(parent.refs),
+            fork_parent=parent.key.repository,
+            fork_root=parent.key.repository,
+            fork_generation=parent.base[0],
+        )
+
     def update(self, changes: dict[RefName, ObjectId | None], **fields: object) -> Round:
         """An UPDATE."""
         return self.draft(WriteKind.UPDATE, dict(changes), **fields)

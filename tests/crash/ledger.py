@@ -5,6 +5,7 @@ The dying process tells each fact before it goes on, as a message leaves a node 
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeAlias
 
@@ -25,6 +26,8 @@ class Begun:
 
     round: Round
     hidden: tuple[ObjectId, ...] = ()
+    inherited: Mapping[RefName, RefValue] = field(default_factory=dict)
+    """The references of a fork whose round does not list them."""
 
 
 @dataclass(frozen=True)
@@ -125,7 +128,7 @@ class Ledger:
         before = self.records.get(key)
         self.records[key] = record_after(before, PARTITION, round_, PARTITION.replicas)
         refs = {} if round_.kind is WriteKind.DELETE else refs_after(self.refs.get(key, {}), round_.edits)
-        self.refs[key] = dict(refs)
+        self.refs[key] = dict(self.hidden[round_.round_id].inherited if round_.inherited else refs)
         self._see(key)
         self.open.pop(round_.round_id, None)
         self.hidden.pop(round_.round_id, None)

@@ -89,6 +89,13 @@ class Site:
         self._note_vote(round_)
         return round_
 
+    async def fork(self, fork: Writes, round_: Round) -> None:
+        """Vote for what `fork.inherit` has drafted, and apply it."""
+        self.tell(Begun(round_, inherited=dict(fork.refs)))
+        await self.stores.store.prepare(round_)
+        self._note_vote(round_)
+        await self.publish(fork, round_)
+
     async def _vote(
         self, round_: Round, pack: bytes | None, shipment: Shipment | None, hidden: Sequence[ObjectId]
     ) -> Round:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from meshnode.base.ids import HEAD, Generation, ObjectId, RefName, RefValue, RepositoryName, symbolic
 from meshnode.core.round import Round, Share, WriteKind
+from meshnode.git.replica.inheritance import COPIED_MAX, LOOSE_MAX
 from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes
 from tests.crash.ledger import Dropped
 from tests.crash.scenario import Scenario
@@ -163,6 +164,43 @@ class Fork(Push):
     async def act(self, site: Site) -> None:
         fork = Writes(FORK)
         await site.publish(fork, await site.vote(forked(fork, site)))
+
+
+class ForkOfMany(Push):
+    """A fork shares the packed references of its parent, and copies one that is loose."""
+
+    loose = 1
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        packed = [RefName(f"refs/heads/many/{number:03}") for number in range(COPIED_MAX)]
+        loose = [RefName(f"refs/pull/{number % 2}/{number}") for number in range(self.loose)]
+        for names in (packed, loose):
+            draft = self.writes.update(dict.fromkeys(names, site.objects.first))
+            await site.publish(self.writes, await site.vote(draft))
+
+    async def act(self, site: Site) -> None:
+        fork = Writes(FORK)
+        await site.fork(fork, fork.inherit(self.writes))
+
+
+class ForkOfLoose(ForkOfMany):
+    """The parent's loose references are packed first."""
+
+    loose = LOOSE_MAX + 1
+
+
+class ForkOfEarlier(Push):
+    """A fork's round comes when its parent has gone on."""
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        self.fork = Writes(FORK)
+        self.round = self.fork.inherit(self.writes)
+        await super().act(site)
+
+    async def act(self, site: Site) -> None:
+        await site.fork(self.fork, self.round)
 
 
 class Rename(Push):

@@ -52,7 +52,7 @@ from meshnode.core.participant import Position, published_path
 from meshnode.core.partition import Partition, decode_partition
 from meshnode.core.quorum import quorum_size
 from meshnode.core.record import Record, RepositoryState, consistent_nodes, decode_record
-from meshnode.core.refs import digest_after, refs_after
+from meshnode.core.refs import digest_after, edits_between, refs_after
 from meshnode.core.repository_config import (
     NO_CONFIG,
     RepositoryConfig,
@@ -334,6 +334,8 @@ class Auditor:
         voters = [node for node in believed if self._has(node, round_)]
         if len(voters) < quorum_size(len(partition.replicas)):
             self.violate(f"I8: round {round_id[:6]} is published with {voters} of {partition.replicas} holding it")
+        if round_.inherited:
+            round_ = self._spelled_out(round_)
         for node in voters:
             if round_.round_id not in self._lost_rounds.get(node, ()):
                 self._check_objects(node, round_)
@@ -357,6 +359,12 @@ class Auditor:
             self.rounds_of.setdefault(write.actor, []).append(write)
         truth.rounds.append(round_id)
         truth.refs.append({} if round_.kind is WriteKind.DELETE else refs_after(truth.refs[-1], round_.edits))
+
+    def _spelled_out(self, fork: Round) -> Round:
+        """A fork's round with the references that its parent had in truth, as edits."""
+        self.count("fork that inherits its references")
+        refs = self.truths[fork.fork_parent].refs[fork.fork_generation]
+        return replace(fork, edits=edits_between({}, refs), inherited=0)
 
     def _check_objects(self, node: NodeId, round_: Round) -> None:
         """A vote promises that what the round names is there, in the replica or in the round's pack."""

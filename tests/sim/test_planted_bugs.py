@@ -16,10 +16,10 @@ SEEDS_MAX: Final = 250
 CAUGHT_AT: Final = {
     "count a learner's vote": 64,
     "count a read replica's vote": 1,
-    "answer at a read replica wherever it stands": 19,
-    "publish whatever is configured by now": 390,
+    "answer at a read replica wherever it stands": 84,
+    "publish whatever is configured by now": 173,
     "publish over a fence": 258,
-    "drop an old round without a fence": 5,
+    "drop an old round without a fence": 58,
     "vote without the base": 8,
     "apply without the base": 8,
     "serve without looking at the disk first": 3,

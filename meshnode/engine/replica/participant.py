@@ -18,7 +18,8 @@ from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
 from meshnode.core import participant as rules
-from meshnode.core.round import ReplicaKey, Round, WriteKind
+from meshnode.core.inheritance import spell_out
+from meshnode.core.round import EDITS_MAX, ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.meter import Meter
 from meshnode.engine.replica.replicas import Replicas, position_of
 from meshnode.ports import (
@@ -159,8 +160,7 @@ class Participant:
 
     async def _vote_locked(self, key: ReplicaKey, round_: Round) -> Vote:
         replicas, disk = self._replicas, self._replicas.disk
-        if round_.kind is WriteKind.CREATE and round_.fork_parent is not None:
-            parent = ReplicaKey(round_.home, round_.fork_parent)
+        if (parent := round_.parent_key) is not None:
             await replicas.catch_up(parent, round_.fork_generation or Generation(0))
             if replicas.activity.is_damaged(parent):
                 raise ReplicaBehind("the replica of the fork's parent is damaged and being replaced", node=self._own)
@@ -293,9 +293,17 @@ class Participant:
             await self._replicas.catch_up(key)
 
     async def history(self, key: ReplicaKey, after: Generation) -> list[Round]:
-        """Applied rounds after a generation, without a gap."""
+        """Applied rounds after a generation, without a gap; a fork's first one with an edit for each reference."""
         await self._make_current(key)
-        return await self._replicas.disk.reader.history(key, after, HISTORY_PAGE)
+        reader = self._replicas.disk.reader
+        rounds = await reader.history(key, after, HISTORY_PAGE)
+        if not rounds or not rounds[0].inherited:
+            return rounds
+        now = await reader.snapshot(key)
+        since = await reader.history(key, rounds[0].generation, now.generation - rounds[0].generation)
+        items = len(now.refs) + sum(len(one.edits) for one in since)
+        first = await in_background(items, spell_out, rounds[0], since, now.refs)
+        return [] if first is None or len(first.edits) > EDITS_MAX else [first, *rounds[1:]]
 
     async def snapshot(self, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references at one generation, and all its rounds where they are few."""

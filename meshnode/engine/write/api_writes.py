@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 
 from meshnode.base.background import in_background
@@ -24,7 +25,7 @@ from meshnode.base.errors import (
 from meshnode.base.ids import HEAD, PartitionId, RefName, RefValue, RepositoryId, RepositoryName, symbolic
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import RepositorySettings
-from meshnode.core.formats import CHOSEN_HEAD, SOFT_DELETES
+from meshnode.core.formats import CHOSEN_HEAD, INHERITED_REFS, SOFT_DELETES
 from meshnode.core.keys import config_key, family_key, fork_mark_key, mirror_key, name_key, soft_delete_key
 from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit, edits_between
@@ -135,18 +136,21 @@ class ApiWrites:
             if refs.generation < current.generation:
                 raise ReplicaBehind("this node's replica of the source is behind", generation=refs.generation)
             names = _in_family(await self.reserve(name, key.repository, mark), family, root, key.repository)
-            return Draft(
+            fork = Draft(
                 kind=WriteKind.CREATE,
                 name=name,
-                edits=await in_background(len(refs.refs), edits_between, {}, refs.refs),
                 names=names if also is None else _joined(names, await also(key.repository)),
                 mark=mark,
                 fork_root=root,
                 fork_parent=current.repository,
-                fork_generation=refs.generation,
+                fork_generation=current.generation,
                 object_format=current.object_format,
                 is_head_chosen=current.is_head_chosen,
             )
+            if self.writer.membership.settings().allows(INHERITED_REFS):
+                return replace(fork, inherited=max(1, len(refs.refs)), inherited_digest=current.refs_digest)
+            edits = await in_background(len(refs.refs), edits_between, {}, refs.refs)
+            return replace(fork, edits=edits, fork_generation=refs.generation)
 
         return await self._create(key, draft, request, partition=parent.partition)
 

@@ -24,7 +24,7 @@ from meshnode.base.errors import (
     ReplicaBehind,
     RepositoryNotFound,
 )
-from meshnode.base.ids import Generation, PartitionId, RepositoryId, RepositoryName, RoundId
+from meshnode.base.ids import Generation, PartitionId, RefsDigest, RepositoryId, RepositoryName, RoundId
 from meshnode.core.formats import CHOSEN_HEAD
 from meshnode.core.partition import Partition
 from meshnode.core.quorum import has_quorum, quorum_size
@@ -61,6 +61,9 @@ class Draft:
     fork_root: RepositoryId | None = None
     fork_parent: RepositoryId | None = None
     fork_generation: Generation | None = None
+    inherited: int = 0
+    inherited_digest: RefsDigest = EMPTY_DIGEST
+    """Of the references that a fork begins with, without edits for them."""
     object_format: str = "sha1"
     has_pack: bool = False
     is_head_chosen: bool = False
@@ -273,7 +276,7 @@ class Writer:
     ) -> Round:
         """The round of a draft that was made on `at`."""
         record = at.record
-        before = EMPTY_DIGEST if record is None else record.refs_digest
+        before = draft.inherited_digest if record is None else record.refs_digest
         return Round(
             round_id=round_id,
             repository=key.repository,
@@ -291,6 +294,7 @@ class Writer:
             fork_root=draft.fork_root or (key.repository if record is None else record.fork_root),
             fork_parent=draft.fork_parent,
             fork_generation=draft.fork_generation,
+            inherited=draft.inherited,
             has_pack=draft.has_pack,
             created_at_ms=self.site.clock.wall_ms(),
             is_head_chosen=draft.is_head_chosen and self.membership.settings().allows(CHOSEN_HEAD),

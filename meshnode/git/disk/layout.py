@@ -5,10 +5,12 @@
         mesh/history                                     rounds applied since; the last one is the replica's position
         mesh/filling                                     a sync is going on: generation 0, whatever the state says
         mesh/journal/<round>.json|.pack|.idx             rounds voted for, with their objects, not yet readable
+        mesh/journal/<round>.packed|.loose               the references of a fork that is voted for
         mesh/upkeep/<n>/                                 a pack that is about to take the place of others
     <data>/incoming/<repository>.<round>.<n>/objects/    a quarantine; worth nothing after a restart
     <data>/incoming/<repository>.workshop.<n>/           where an operation builds objects; worth as little
     <data>/incoming/<repository>.check.<n>/              what a check, or a combination of packs, reads; worth as little
+    <data>/incoming/<repository>.packed                  a fork's references on their way to its journal; worth as little
     <data>/incoming/previews.<n>/objects/                what git writes while it previews merges; never read
     <data>/damaged/<partition>-<repository>-<number>/    replicas set aside
     <data>/deleted/<partition>-<repository>.json         tombstones of deleted repositories
@@ -131,6 +133,10 @@ class Layout:
     def check(self, key: ReplicaKey, number: int) -> Path:
         """Where a check finds what it reads."""
         return self.incoming / f"{parse_repository_id(key.repository)}.check.{number}"
+
+    def inheritance(self, key: ReplicaKey) -> Path:
+        """Where a fork's packed references wait for its journal."""
+        return self.incoming / f"{parse_repository_id(key.repository)}.packed"
 
     def previews(self, number: int) -> Path:
         """Where a process that previews merges writes."""

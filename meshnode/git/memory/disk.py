@@ -22,6 +22,8 @@ class MemoryReplica:
     objects: set[ObjectId] = field(default_factory=set)
     packs: dict[RoundId, MemoryPack] = field(default_factory=dict)
     """Packs of prepared rounds: durable, not readable."""
+    inherited: dict[RoundId, dict[RefName, RefValue]] = field(default_factory=dict)
+    """References of a prepared fork: the same."""
     history: list[Round] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     """What `fsck` will say; a test writes it to damage the replica."""

@@ -14,11 +14,12 @@ from __future__ import annotations
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 
-from meshnode.base.errors import Corrupt, InvariantViolated, MeshError, RepositoryNotFound
-from meshnode.base.ids import Generation, PartitionId, RefName, RefValue, RoundId
+from meshnode.base.errors import Corrupt, InvariantViolated, MeshError, ReplicaBehind, RepositoryNotFound
+from meshnode.base.ids import SYMBOLIC, Generation, ObjectId, PartitionId, RefName, RefValue, RoundId
 from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.accounts import ReplicaAccount
-from meshnode.core.refs import RefEdit, digest_of, edits_between
+from meshnode.core.inheritance import plan_inheritance
+from meshnode.core.refs import RefEdit, digest_of, edits_between, refs_after
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.core.upkeep import PackFacts
 from meshnode.git.memory.disk import MemoryDisk, MemoryReplica, parent_key
@@ -145,14 +146,14 @@ class MemoryReplicaStore:
         """Keep the quarantined pack and the round. Raises Corrupt, Overloaded, ReplicaBehind."""
         self._disk.touched[round_.key] = 0
         state = await self.load(round_.key)
-        fork_of = _parent_of(round_)
-        parent = None if fork_of is None else await self.load(fork_of)
-        check_preparable(state, parent, round_)
         if state is not None and (
             find_prepared(state, round_) or (is_past(state, round_) and state.round_id == round_.round_id)
         ):
             self._quarantines.drop(round_.key, round_.round_id)
             return
+        parent = None if round_.parent_key is None else await self.load(round_.parent_key)
+        check_preparable(state, parent, round_)
+        inherited = self._inherit(round_) if round_.inherited else None
         if self._disk.is_full:
             self._quarantines.drop(round_.key, round_.round_id)
         self._disk.check_space()
@@ -172,6 +173,8 @@ class MemoryReplicaStore:
             if pack is not None:
                 replica.packs[round_.round_id] = pack
             self._disk.replicas[round_.key] = replica
+        if inherited is not None:
+            replica.inherited[round_.round_id] = inherited
         replica.state = replace(replica.state, prepared=in_journal_order((*replica.state.prepared, round_)))
         self._quarantines.drop(round_.key, round_.round_id)
         self._step(PREPARE_JOURNAL)
@@ -196,6 +199,8 @@ class MemoryReplicaStore:
         self._step(APPLY_OBJECTS)
         if round_.kind is WriteKind.DELETE:
             return self._delete(replica, round_)
+        if round_.inherited:
+            replica.refs, snapshot = dict(replica.inherited[round_.round_id]), None
         _edit(replica.refs, [edit for edit in round_.edits if edit.name != "HEAD"])
         self._step(APPLY_REFS)
         _edit(replica.refs, [edit for edit in round_.edits if edit.name == "HEAD"])
@@ -243,6 +248,7 @@ class MemoryReplicaStore:
         replica = MemoryReplica(replace(empty, prepared=prepared))
         if old is not None:
             replica.refs, replica.objects, replica.packs = old.refs, old.objects, old.packs
+            replica.inherited = old.inherited
         self._disk.replicas[key] = replica
         self._snapshots.drop(key)
         self._step(REPLACE_BEGUN)
@@ -326,6 +332,20 @@ class MemoryReplicaStore:
         if replica.state.is_deleted:
             self._remove_deleted(key)
 
+    def _inherit(self, round_: Round) -> dict[RefName, RefValue]:
+        """A fork's references, from this disk's replica of its parent. Raises ReplicaBehind."""
+        assert round_.parent_key is not None
+        parent = self._disk.replicas[round_.parent_key]
+        if digest_of(parent.refs) != parent.state.refs_digest:
+            raise ReplicaBehind("replica is between two generations", generation=parent.state.generation)
+        since = [one for one in parent.history if one.generation > (round_.fork_generation or 0)]
+        is_same = parent.state.refs_digest == round_.refs_digest
+        undo = plan_inheritance(round_, parent.state.refs_digest, () if is_same else since)
+        earlier = {ObjectId(edit.new) for edit in undo if edit.new and not edit.new.startswith(SYMBOLIC)}
+        if not earlier <= self._disk.objects_of(round_.parent_key):
+            raise ReplicaBehind("this node lacks what the fork's parent had", parent=round_.fork_parent)
+        return refs_after(parent.refs, undo)
+
     def _take_pack(self, replica: MemoryReplica, round_id: RoundId, *, needed: bool) -> None:
         pack = replica.packs.get(round_id)
         if pack is not None:
@@ -339,6 +359,7 @@ class MemoryReplicaStore:
 
     def _forget_round(self, replica: MemoryReplica, round_id: RoundId) -> None:
         replica.packs.pop(round_id, None)
+        replica.inherited.pop(round_id, None)
         replica.state = replace(replica.state, prepared=without(replica.state.prepared, round_id))
 
     def _delete(self, replica: MemoryReplica, round_: Round) -> ReplicaState:
@@ -396,8 +417,3 @@ def _edit(refs: dict[RefName, RefValue], edits: Sequence[RefEdit]) -> None:
             refs.pop(edit.name, None)
         else:
             refs[edit.name] = edit.new
-
-
-def _parent_of(round_: Round) -> ReplicaKey | None:
-    is_fork = round_.kind is WriteKind.CREATE and round_.fork_parent is not None
-    return ReplicaKey(round_.home, round_.fork_parent) if is_fork and round_.fork_parent else None

@@ -26,6 +26,7 @@ from meshnode.git.disk.redo_entries import fold_entries
 from meshnode.git.disk.redo_files import redo_files
 from meshnode.git.disk.redo_segments import read_entries
 from meshnode.git.replica.history import History
+from meshnode.git.replica.inheritance import is_begun
 from meshnode.git.replica.journal import read_journal
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import FILLING
@@ -116,18 +117,20 @@ def describe_replica(repository: Path, key: ReplicaKey) -> ReplicaAccount:
         refs = read_refs(repository, state.object_format).refs
     except Corrupt as damage:
         return replace(account, trouble="; ".join([*trouble, str(damage)]))
-    begun = _begun(account, refs)
+    begun = _begun(repository, account, refs)
     digest = digest_of(refs) if begun is None else account.refs_digest
     return replace(account, digest_on_disk=digest, begun=begun, trouble="; ".join(trouble))
 
 
-def _begun(account: ReplicaAccount, refs: Mapping[RefName, RefValue]) -> RoundId | None:
+def _begun(repository: Path, account: ReplicaAccount, refs: Mapping[RefName, RefValue]) -> RoundId | None:
     """The round of the journal that the references are on their way to, None where they are at the position."""
     if digest_of(refs) == account.refs_digest:
         return None
     for round_ in account.prepared:
         if Position(round_.base_generation, round_.base_round_id) != account.position:
             continue
+        if round_.inherited and is_begun(repository, round_.round_id):
+            return round_.round_id
         done = [edit for edit in round_.edits if edit.old != edit.new and refs.get(edit.name) == edit.new]
         before = refs_after(refs, [RefEdit(edit.name, edit.new, edit.old) for edit in done])
         if done and digest_of(before) == account.refs_digest:

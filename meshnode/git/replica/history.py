@@ -97,6 +97,12 @@ class History:
                 raise Corrupt("history has a gap", generation=round_.generation, path=str(self._path))
         return rounds
 
+    def beyond(self, generation: Generation) -> list[Round]:
+        """All rounds that are kept of those beyond a generation; the fewer they are, the less is read. Raises Corrupt."""
+        return [
+            _parse_line(line, self._path) for line in self._lines_beyond(generation) if _base_of(line) >= generation
+        ]
+
     def at(self, generation: Generation) -> Round | None:
         """The round that made `generation`, None where it is forgotten or yet to come."""
         found = self.after(Generation(generation - 1), 1)

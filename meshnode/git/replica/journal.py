@@ -2,6 +2,7 @@
 
     <round>.json   <SHA-256 of the rest> <pack id, or - for none> <JSON of the round> LF
     <round>.pack, <round>.idx   complete, but where git does not look
+    <round>.packed, <round>.loose   the references that a fork inherits (`inheritance.py`)
 
 The pack lies in the journal's own directory so that one directory sync covers it and the record. A pack without a
 record was never promised to anyone.
@@ -25,6 +26,8 @@ from meshnode.git.disk.files import is_there, read_file, sync_directory, sync_ne
 from meshnode.ports import WholePack
 
 NO_PACK: Final = "-"
+PACKED: Final = ".packed"
+LOOSE: Final = ".loose"
 HASH_BYTES: Final = {"sha1": 20, "sha256": 32}
 """Length of an object id, which is also that of the checksums in packs."""
 
@@ -146,13 +149,14 @@ def find_complete_pack(quarantine: Path) -> tuple[Path, Path] | None:
 
 def drop_record(directory: Path, round_id: RoundId) -> None:
     """Forget a round: the record first, so that no record is ever without its pack. Repeatable, not synced."""
-    for suffix in (".json", ".json.tmp", ".idx", ".pack"):
+    for suffix in (".json", ".json.tmp", ".idx", ".pack", PACKED, LOOSE):
         durable.unlink(directory / f"{round_id}{suffix}", is_missing_fine=True)
 
 
-def drop_applied(directory: Path, round_id: RoundId) -> None:
+def drop_applied(directory: Path, round_: Round) -> None:
     """Forget a round whose pack, if it has one, is published. Repeatable, not synced."""
-    durable.unlink(f"{directory}/{round_id}.json", is_missing_fine=True)
+    for suffix in (".json", PACKED, LOOSE) if round_.inherited else (".json",):
+        durable.unlink(f"{directory}/{round_.round_id}{suffix}", is_missing_fine=True)
 
 
 def drop_strays(directory: Path) -> None:
@@ -160,7 +164,7 @@ def drop_strays(directory: Path) -> None:
     files = list(_files(directory))
     named = {round_id for round_id, suffix in files if suffix == ".json"}
     for round_id, suffix in files:
-        if round_id not in named or suffix == ".json.tmp":
+        if round_id not in named or suffix.endswith(".tmp"):
             durable.unlink(directory / f"{round_id}{suffix}", is_missing_fine=True)
 
 

@@ -9,6 +9,7 @@ Source: gitrepository-layout(5), git-pack-refs(1); packed-refs' header as git's 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import re
 import time
@@ -107,12 +108,7 @@ def write_packed(
     Symbolic references stay loose. Raises Overloaded where git's housekeeping keeps the lock too long.
     """
     with _locked(git_dir / "packed-refs", lock_wait_s) as file:
-        file.write(_PACKED_HEADER)
-        for name in sorted(refs):
-            if name != HEAD and symbolic_target(refs[name]) is None:
-                file.write(f"{refs[name]} {name}\n".encode())
-                if name in peeled:
-                    file.write(f"^{peeled[name]}\n".encode())
+        file.write(format_packed(refs, peeled))
     sync_directory(git_dir)
     parents: set[Path] = set()
     for name in set(changed).intersection(_loose_names(git_dir, "refs")):  # few are loose, however many changed
@@ -121,6 +117,64 @@ def write_packed(
         parents.add(path.parent)
     for parent in parents:
         sync_directory(parent)
+
+
+def format_packed(refs: Mapping[RefName, RefValue], peeled: Mapping[RefName, ObjectId]) -> bytes:
+    """What `packed-refs` holds for these references; HEAD and symbolic ones have no place there."""
+    lines = [
+        f"{refs[name]} {name}\n^{peeled[name]}\n" if name in peeled else f"{refs[name]} {name}\n"
+        for name in sorted(refs)
+        if name != HEAD and not refs[name].startswith(SYMBOLIC)
+    ]
+    return _PACKED_HEADER + "".join(lines).encode()
+
+
+def list_loose(git_dir: Path) -> tuple[list[RefName], list[str]]:
+    """The names of loose references, and the directories below `refs/heads` and its like that have nothing in them."""
+    names: list[RefName] = []
+    empty: list[str] = []
+    for directory, below, files in os.walk(f"{git_dir}/refs", onerror=_raise):
+        prefix = directory[len(str(git_dir)) + 1 :]
+        names += [RefName(f"{prefix}/{file}") for file in files if not file.endswith(".lock")]
+        if not below and not files and prefix.count("/") > 1:
+            empty.append(prefix)
+    return names, empty
+
+
+def pack_loose(git_dir: Path, refs: Mapping[RefName, RefValue], peeled: Mapping[RefName, ObjectId]) -> None:
+    """Have `packed-refs` alone say what the files say together, which is `refs`, durably. Symbolic references stay loose."""
+    names, empty = list_loose(git_dir)
+    write_packed(git_dir, refs, peeled, ())
+    remove_loose(git_dir, [name for name in names if not refs.get(name, "").startswith(SYMBOLIC)], empty)
+
+
+def remove_loose(git_dir: Path, names: Collection[RefName], empty: Collection[str]) -> None:
+    """Remove loose references durably, with the directories that they leave empty and those that are; as `list_loose` has them."""
+    for name in names:
+        durable.unlink(git_dir / name, is_missing_fine=True)
+    changed: set[str] = set()
+    for directory in sorted({*empty, *(name.rpartition("/")[0] for name in names)}, reverse=True):
+        left = directory
+        while left.count("/") > 1 and _remove_if_empty(git_dir / left):
+            changed.discard(left)
+            left = os.path.dirname(left)
+        changed.add(left)
+    for directory in sorted(changed):
+        sync_directory(git_dir / directory)
+
+
+def _remove_if_empty(directory: Path) -> bool:
+    try:
+        durable.remove_directory(directory)
+    except OSError as error:
+        if error.errno not in (errno.ENOTEMPTY, errno.ENOENT):
+            raise
+        return error.errno == errno.ENOENT
+    return True
+
+
+def _raise(error: OSError) -> None:
+    raise error
 
 
 def remove_all_refs(git_dir: Path) -> None:

@@ -37,7 +37,7 @@ from meshnode.git.replica.history import History
 from meshnode.git.replica.journal import drop_record, read_journal
 from meshnode.git.replica.last_run import LastRunNotes
 from meshnode.git.replica.packed_keys import PackedKeys
-from meshnode.git.replica.snapshot import SNAPSHOTS_MAX, SnapshotCache, snapshot_of
+from meshnode.git.replica.snapshot import SNAPSHOTS_MAX, SnapshotCache, snapshot_after, snapshot_of
 from meshnode.git.replica.state import decode_state, in_journal_order, state_after
 from meshnode.git.replica.stores import Step
 from meshnode.git.replica.transaction import read_disk
@@ -273,20 +273,33 @@ class ReplicaFiles:
         if state is not None and snapshot is not None and snapshot.generation == state.generation:
             return snapshot
         async with self.lock(key):
-            state = await self.load_locked(key)
-            if state is None:
-                raise RepositoryNotFound("replica is not on this node", repository=key.repository)
-            snapshot = self.snapshots.get(key)
-            if snapshot is not None and snapshot.generation == state.generation:
-                return snapshot
-            disk = await read_disk(self.commands, self.layout.repository(key), state.object_format)
-            if not state.is_deleted and await on_disk(digest_of, disk.refs) != state.refs_digest:
-                if state.prepared or state.generation == 0:
-                    raise ReplicaBehind("replica is between two generations", generation=state.generation)
-                raise Corrupt("references on disk do not have the replica's digest", repository=key.repository)
-            snapshot = await on_disk(snapshot_of, state.generation, disk.refs, disk.peeled, state.object_format)
-            self.snapshots.put(key, snapshot)
+            return await self.snapshot_locked(key)
+
+    async def snapshot_locked(self, key: ReplicaKey) -> RefsSnapshot:
+        """`snapshot` for a caller that holds the lock."""
+        state = await self.load_locked(key)
+        if state is None:
+            raise RepositoryNotFound("replica is not on this node", repository=key.repository)
+        snapshot = self.snapshots.get(key)
+        if snapshot is not None and snapshot.generation == state.generation:
             return snapshot
+        disk = await read_disk(self.commands, self.layout.repository(key), state.object_format)
+        if not state.is_deleted and await on_disk(digest_of, disk.refs) != state.refs_digest:
+            if state.prepared or state.generation == 0:
+                raise ReplicaBehind("replica is between two generations", generation=state.generation)
+            raise Corrupt("references on disk do not have the replica's digest", repository=key.repository)
+        snapshot = await on_disk(snapshot_of, state.generation, disk.refs, disk.peeled, state.object_format)
+        self.snapshots.put(key, snapshot)
+        return snapshot
+
+    def share_snapshot(self, fork: Round) -> None:
+        """Let a fork that was just made have its parent's snapshot, where that is in memory and of the same references."""
+        assert fork.parent_key is not None
+        state, snapshot = self._states.get(fork.parent_key), self.snapshots.get(fork.parent_key)
+        if state is None or snapshot is None or state.is_deleted:
+            return
+        if (state.generation, state.refs_digest) == (snapshot.generation, fork.refs_digest):
+            self.snapshots.put(fork.key, snapshot_after(snapshot, fork.generation, (), {}))
 
     async def reference_ids(self, key: ReplicaKey) -> frozenset[str] | None:
         """The ids that references hold, and what their tags lead to; None where references are not settled."""

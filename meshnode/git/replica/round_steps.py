@@ -23,6 +23,7 @@ from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import sync_directory, write_new
 from meshnode.git.replica.creation import create_replica
+from meshnode.git.replica.inheritance import Inheritance, keep_inheritance, put_inheritance
 from meshnode.git.replica.journal import (
     JournalRecord,
     drop_applied,
@@ -59,11 +60,11 @@ class RoundSteps:
         self._layout = replicas.layout
         self._step = replicas.step
 
-    def journal(self, round_: Round, directory: Path) -> None:
+    def journal(self, round_: Round, directory: Path, inheritance: Inheritance | None = None) -> None:
         """Keep a round and its objects in a replica's journal."""
         self._replicas.begin_change(round_.key)
         try:
-            self._keep_round(round_, directory)
+            write_record(directory, *self._keep_objects(round_, directory, inheritance))
             sync_directory(directory)
         except (OSError, MeshError):
             drop_record(directory, round_.round_id)
@@ -71,11 +72,10 @@ class RoundSteps:
         self._empty_quarantine(round_)
         self._step(PREPARE_JOURNAL)
 
-    def _keep_round(self, round_: Round, directory: Path) -> None:
-        write_record(directory, *self._keep_objects(round_, directory))
-
-    def _keep_objects(self, round_: Round, directory: Place) -> tuple[JournalRecord, list[str]]:
-        """Put a round's objects beside the journal; its record, and the files whose bytes are not durable yet."""
+    def _keep_objects(
+        self, round_: Round, directory: Place, inheritance: Inheritance | None
+    ) -> tuple[JournalRecord, list[str]]:
+        """Put a round's objects, or what it inherits, beside the journal; its record, and the files whose bytes are not durable yet."""
         whole = self._replicas.held_pack(round_.key, round_.round_id)
         pack_id = ""
         unsynced: list[str] = []
@@ -83,6 +83,8 @@ class RoundSteps:
             pack_id, unsynced = whole.fix.pack_id, keep_pack(directory, round_.round_id, whole)
         elif round_.has_pack:
             pack_id = take_pack(self._replicas.quarantine(round_.key, round_.round_id), Path(directory), round_)
+        elif inheritance is not None:
+            unsynced = keep_inheritance(directory, round_.round_id, inheritance)
         self._step(PREPARE_OBJECTS)
         return JournalRecord(round_, pack_id), unsynced
 
@@ -91,18 +93,18 @@ class RoundSteps:
         if place is not None:
             remove_empty_quarantine(place)
 
-    def create(self, round_: Round) -> None:
+    def create(self, round_: Round, inheritance: Inheritance | None = None) -> None:
         """Make a replica with its first round in the journal."""
         self._replicas.begin_change(round_.key)
-        create_replica(self._layout, state_at_creation(round_), partial(self._begin_journal, round_))
+        create_replica(self._layout, state_at_creation(round_), partial(self._begin_journal, round_, inheritance))
         self._empty_quarantine(round_)
         self._step(PREPARE_JOURNAL)
 
-    def _begin_journal(self, round_: Round, mesh: str) -> Sequence[str]:
+    def _begin_journal(self, round_: Round, inheritance: Inheritance | None, mesh: str) -> Sequence[str]:
         """Keep the first round. The history is there as well: its name is synced with the others, and not by that round's apply."""
         write_new(f"{mesh}/history", b"")
         directory = f"{mesh}/journal"
-        record, unsynced = self._keep_objects(round_, directory)
+        record, unsynced = self._keep_objects(round_, directory, inheritance)
         return [*unsynced, write_first_record(directory, record)]
 
     def publish(self, round_: Round) -> bool:
@@ -110,6 +112,8 @@ class RoundSteps:
         key = round_.key
         self._replicas.begin_change(key)
         pack_id, encoded = self._publish_objects(key, round_.round_id)
+        if round_.inherited:
+            put_inheritance(self._layout.repository(key), round_.round_id)
         edits = [edit for edit in round_.edits if edit.name != HEAD]
         left: Sequence[RefEdit] | None = None if edits else ()
         if edits and pack_id:
@@ -148,5 +152,5 @@ class RoundSteps:
         """Take a round from the journal into the history; `encoded` is its JSON, where that is at hand."""
         self._replicas.history(key).append(round_, encoded)
         self._step(APPLY_HISTORY)
-        drop_applied(self._layout.journal(key), round_.round_id)
+        drop_applied(self._layout.journal(key), round_)
         self._step(APPLY_JOURNAL)

@@ -93,7 +93,7 @@ class SmallSteps:
 
     def _is_small(self, round_: Round) -> bool:
         """Whether both steps are likely to go by the log: else the second would sync what the first has not."""
-        if len(round_.edits) >= EDITS_MIN or not self._redo.is_open():
+        if len(round_.edits) >= EDITS_MIN or round_.inherited or not self._redo.is_open():
             return False
         is_plain = all(edit.name == HEAD or (round_.has_pack and _is_plain(edit)) for edit in round_.edits)
         return is_plain and not self._replicas.history(round_.key).may_be_rewritten(round_)

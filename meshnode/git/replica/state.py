@@ -116,7 +116,10 @@ def check_applicable(state: ReplicaState, round_: Round, *, is_published: bool) 
             base=round_.base_generation,
             round=round_.round_id,
         )
-    if round_.kind is not WriteKind.DELETE and digest_after(state.refs_digest, round_.edits) != round_.refs_digest:
+    is_by_edits = (
+        round_.kind is not WriteKind.DELETE and not round_.inherited
+    )  # what is inherited was checked for the vote
+    if is_by_edits and digest_after(state.refs_digest, round_.edits) != round_.refs_digest:
         raise InvariantViolated("I9: the round's edits do not lead to its digest", round=round_.round_id)
 
 
@@ -140,6 +143,8 @@ def check_preparable(state: ReplicaState | None, parent: ReplicaState | None, ro
             wanted=round_.fork_generation,
             parent=round_.fork_parent,
         )
+    if round_.inherited and parent is not None and parent.is_deleted:
+        raise ReplicaBehind("parent of the fork is deleted on this node", parent=round_.fork_parent)
 
 
 def check_rebase(old: ReplicaState | None, state: ReplicaState) -> ReplicaState:

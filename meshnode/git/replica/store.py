@@ -23,6 +23,7 @@ from meshnode.git.disk.threads import finish_once_begun
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.aside import list_aside, move_aside, put_back, tidy_directories
 from meshnode.git.replica.filling import Filling, replace_replica
+from meshnode.git.replica.inheritance import Inheritance, inheriting
 from meshnode.git.replica.journal import (
     drop_record,
     drop_strays,
@@ -226,16 +227,18 @@ class GitReplicaStore:
             if state is not None and (find_prepared(state, round_) or state.round_id == round_.round_id):
                 await drop_quarantine(self._replicas, round_.key, round_.round_id)
                 return
+            inheritance = (
+                await held.enter_async_context(inheriting(self._replicas, round_)) if round_.inherited else None
+            )
             parent = None
-            if round_.kind is WriteKind.CREATE and round_.fork_parent is not None:
-                parent_key = ReplicaKey(round_.home, round_.fork_parent)
+            if (parent_key := round_.parent_key) is not None:
                 parent = await self._replicas.load(parent_key)
                 await held.enter_async_context(self._replicas.lock(round_.home))
                 if not self._layout.is_replica(parent_key):  # deleted while its state was read
                     parent = None
             check_preparable(state, parent, round_)
             try:
-                await self._keep(round_, is_first=state is None)
+                await self._keep(round_, inheritance, is_first=state is None)
             except MeshError:
                 await drop_quarantine(self._replicas, round_.key, round_.round_id)
                 raise
@@ -243,13 +246,13 @@ class GitReplicaStore:
             before = state or state_at_creation(round_)
             self._replicas.remember(replace(before, prepared=in_journal_order((*before.prepared, round_))))
 
-    async def _keep(self, round_: Round, *, is_first: bool) -> None:
+    async def _keep(self, round_: Round, inheritance: Inheritance | None, *, is_first: bool) -> None:
         if await self._small.prepare(round_, is_first=is_first):
             return
         if is_first:
-            await on_disk(self._steps.create, round_)
+            await on_disk(self._steps.create, round_, inheritance)
         else:
-            await on_disk(self._steps.journal, round_, self._layout.journal(round_.key))
+            await on_disk(self._steps.journal, round_, self._layout.journal(round_.key), inheritance)
 
     async def _apply(self, round_: Round, *, is_published: bool) -> ReplicaState:
         key = round_.key
@@ -279,6 +282,9 @@ class GitReplicaStore:
 
     async def _move_snapshot(self, round_: Round) -> None:
         """Move the snapshot in memory on; without one, the next reader makes it from the files."""
+        if round_.inherited:
+            self._replicas.share_snapshot(round_)
+            return
         snapshot = self._replicas.snapshots.get(round_.key)
         if snapshot is None or snapshot.generation != round_.base_generation:
             return
