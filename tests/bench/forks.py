@@ -5,33 +5,53 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
+from meshnode.core.placement import leader_rank
 from meshnode.v1 import repository_pb2
 from tests.bench.client import BenchClient
 from tests.bench.measure import Row, interleave
-from tests.bench.pushes import LARGE, LARGE_QUICK, MANY_REFS, TINY
+from tests.bench.pushes import LARGE, LARGE_QUICK, MANY_REFS, TINY, new_commit
+from tests.bench.refs import fill
 from tests.bench.run import Bench
 from tests.e2e.cluster import git
 from tests.e2e.history import make_repository
 
 
 def measure(bench: Bench) -> None:
-    """Parents of many objects and of many references, against a tiny one."""
+    """Parents of many objects and of many references, against a tiny one; at rest, and each time after a push."""
     large = replace(LARGE_QUICK if bench.is_quick else LARGE, branches=TINY.branches, tags=TINY.tags)
-    shapes = {"tiny": TINY, "large": large, "branched": MANY_REFS}
-    for parent, shape in shapes.items():
+    count = 5_000 if bench.is_quick else 50_000
+    for parent, shape in {"tiny": TINY, "large": large, "branched": MANY_REFS}.items():
         source = make_repository(bench.work / f"parent-{parent}.git", shape)
         git("push", "--quiet", "--mirror", bench.cluster.url(1, f"forks/{parent}"), cwd=source)
         bench.cluster.wait_consistent(f"forks/{parent}")
+    fill(bench, "forks/huge", count)
+    what = {"large": f"{large.commits:,} commits", "branched": "1,700 references", "huge": f"{count:,} references"}
     with BenchClient(bench.cluster.data) as client:
+        ways = {parent: partial(_fork, client, parent) for parent in ("tiny", *what)}
+        tiny, *others = interleave(ways, rounds=bench.rounds(20), in_a_row=5)
+        for ours in others:
+            bench.table.add(
+                Row(f"a fork of {what[ours.name]}, against one of {TINY.commits} commits", ours, tiny, "1x")
+            )
+        source = bench.work / "parent-tiny.git"
+        ways = {parent: partial(_fork_after_push, bench, client, source, parent) for parent in ("huge", "tiny")}
+        ours, tiny = interleave(ways, rounds=bench.rounds(16))
+        bench.table.add(Row(f"a fork of {what['huge']} after a push, against the same", ours, tiny, "1x"))
 
-        def fork(parent: str, number: int) -> float:
-            request = repository_pb2.ForkRequest(source_name=f"forks/{parent}", name=f"forks/{parent}-{number}")
-            began = time.perf_counter()
-            client.run(client.calls.call("/mesh.v1.RepositoryService/Fork", request, repository_pb2.ForkResponse))
-            return time.perf_counter() - began
 
-        ways = {parent: partial(fork, parent) for parent in shapes}
-        tiny, of_objects, of_references = interleave(ways, rounds=bench.rounds(6), in_a_row=5)
-    bench.table.add(Row(f"a fork of {large.commits:,} commits, against one of {TINY.commits}", of_objects, tiny, "1x"))
-    bench.table.add(Row("a fork of 1,700 references, against the same", of_references, tiny, "told"))
+def _fork(client: BenchClient, parent: str, number: int | str) -> float:
+    """Ask the node that leads the parent: another one would pass the call on, which has nothing to do with size."""
+    request = repository_pb2.ForkRequest(source_name=f"forks/{parent}", name=f"forks/{parent}-{number}")
+    leader = min(client.target.endpoints, key=lambda one: leader_rank(request.source_name, one.node))
+    began = time.perf_counter()
+    client.run(client.calls.call_node(leader, "/mesh.v1.RepositoryService/Fork", request, repository_pb2.ForkResponse))
+    return time.perf_counter() - began
+
+
+def _fork_after_push(bench: Bench, client: BenchClient, source: Path, parent: str, number: int) -> float:
+    commit = new_commit(source, f"{parent} {number}")
+    git("push", "--quiet", bench.cluster.url(1, f"forks/{parent}"), f"+{commit}:refs/heads/pushed", cwd=source)
+    bench.cluster.wait_consistent(f"forks/{parent}")
+    return _fork(client, parent, f"pushed-{number}")

@@ -28,7 +28,7 @@ def measure(bench: Bench) -> None:
 
 def _measure_one(bench: Bench, count: int, *, aim: str) -> None:
     name = f"bench/refs-{count}"
-    _fill(bench, name, count)
+    fill(bench, name, count)
     path = bench.cluster.replica_path(1, name)
     with BenchClient(bench.cluster.data) as client:
         _check(client, name, count)
@@ -66,9 +66,9 @@ def _check(client: BenchClient, name: str, count: int) -> None:
         raise RuntimeError(f"expected {count} references, got {found}")
 
 
-def _fill(bench: Bench, name: str, count: int) -> None:
+def fill(bench: Bench, name: str, count: int) -> None:
     """References to a few commits, sent as raw commands: git's own client takes minutes for so many."""
-    path: Path = bench.work / f"refs-{count}.git"
+    path: Path = bench.work / f"{name.replace('/', '-')}.git"
     git("init", "--quiet", "--bare", "--initial-branch=main", str(path))
     tree = git("mktree", cwd=path, stdin="").stdout.strip()
     commits = [git("commit-tree", tree, "-m", f"commit {n}", cwd=path).stdout.strip() for n in range(_COMMITS)]
