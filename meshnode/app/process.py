@@ -48,6 +48,8 @@ loop is busy: at Python's 5 ms, a call that takes 0.3 ms took 19 ms (measured)."
 GARBAGE_AFTER: Final = (20_000, 20, 10)
 """Objects that outlive their making before Python looks for cycles among the youngest, and how many looks make one at the
 older ones. At its 700 a listing of 8,000 entries sets off a dozen looks. Cycles are few: exceptions and their frames."""
+HEAP_BLOCK_BYTES: Final = 4 << 20
+"""Larger than any message of a stream; each heap may keep twice as much that is free."""
 
 
 def run_node(loaded: Loaded) -> int:
@@ -62,6 +64,7 @@ def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
     """Run a server in this process to its end; the process's exit code."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.set_threshold(*GARBAGE_AFTER)
+    keep_freed_buffers()
     try:
         return asyncio.Runner(loop_factory=uvloop.new_event_loop).run(serve())
     except MeshError as error:
@@ -79,6 +82,14 @@ def exit_code_after(error: MeshError) -> int:
             return EXIT_SETUP
         case _:
             return EXIT_REFUSED
+
+
+def keep_freed_buffers() -> None:
+    """Have the C library use the buffers of a stream again: memory that it gives back is zeroed anew for the next message.
+
+    Glibc takes the largest block that was freed so far as its measure for what to keep. Source: mallopt(3), M_MMAP_THRESHOLD.
+    """
+    bytes(HEAP_BLOCK_BYTES)
 
 
 def keep_what_is_there() -> None:
