@@ -34,3 +34,8 @@ class HttpBounds:
     """Requests at once on this node; each costs at most a few pieces of memory."""
     close_ms: int = 5_000
     """How long a request that was cut off may take to clean up."""
+
+    @property
+    def held_bytes(self) -> int:
+        """How much of a request's body aiohttp holds for a reader that is behind, who then takes all of it at once."""
+        return 2 * self.piece_bytes

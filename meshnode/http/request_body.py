@@ -1,6 +1,6 @@
 """Takes a request's body off the connection: in pieces, decompressed, within bounds, and never sooner than asked.
 
-    socket -> (gunzip) -> pieces of 256 KiB -> Transport
+    socket -> (gunzip) -> pieces of up to 512 KiB -> Transport
 
 Reading is what lets more bytes in, so a slow reader slows the client down. A client that sent
 `Expect: 100-continue` is told to go on when the first piece is wanted, which is after everything that can be
@@ -57,7 +57,7 @@ class RequestBody:
         return self
 
     async def __anext__(self) -> bytes:
-        """The next piece, at most 256 KiB and never empty.
+        """The next piece, at most 512 KiB and never empty.
 
         Raises:
             Refused: 400 broken off or malformed, 408 nothing came for `idle_ms`, 413 over the bound.
@@ -114,7 +114,7 @@ class RequestBody:
         await self._send_continue()
         try:
             async with asyncio.timeout(self._bounds.idle_ms / 1_000):
-                piece = await self._request.content.read(self._bounds.piece_bytes)
+                piece = await self._request.content.read(self._bounds.held_bytes)
         except TimeoutError as error:
             raise Refused(408, "the request's body stalled") from error
         except _BROKEN as error:

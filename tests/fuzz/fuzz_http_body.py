@@ -66,7 +66,7 @@ async def _read(pieces: Sequence[bytes]) -> tuple[bytes, int]:
     result = b""
     try:
         async for piece in body:
-            assert 0 < len(piece) <= BOUNDS.piece_bytes
+            assert 0 < len(piece) <= BOUNDS.held_bytes
             result += piece
     except Refused as error:
         return result, error.status

@@ -37,6 +37,9 @@ _LAST_READS: Final = 3
 _LINGER_S: Final = 0.002
 """How long to let output gather: at 128 MB/s, as fast as git sends packs, a chunk of 256 KiB fills in this time; the
 pipe holds four of them."""
+_DRAIN_S: Final = 0.003
+"""How long to let a process read on from a large pipe that was full. Git takes a pack in pieces of 4 KiB, and the system calls the
+pipe writable after each; it runs empty in this time only beyond 350 MB/s."""
 _UNWAITED_BYTES_MAX: Final = 64 << 10
 """Read without a wait before the loop gets a turn: a pipe that is always full must not keep it."""
 _PIECE_BYTES: Final = 256 << 10
@@ -135,6 +138,8 @@ class GitProcess:
                 rest = rest[os.write(self._stdin_fd, rest[:_PIECE_BYTES]) :]
             except BlockingIOError:
                 await self._until_writable()
+                if self._stdin_fd >= 0 and fcntl.fcntl(self._stdin_fd, fcntl.F_GETPIPE_SZ) >= PIPE_BYTES:
+                    await asyncio.sleep(_DRAIN_S)
             except BrokenPipeError:
                 self._check_deadline()
                 raise

@@ -57,7 +57,7 @@ async def test_pieces_are_bounded_whatever_the_client_sends() -> None:
         await ask(server, post(PUSH, Content_Encoding="gzip"), chunk(gzip.compress(PAYLOAD)), LAST_CHUNK)
     assert sum(sizes) == 2 * len(PAYLOAD)
     assert min(sizes) > 0
-    assert max(sizes) <= 256 << 10
+    assert max(sizes) <= 512 << 10
 
 
 @pytest.mark.parametrize("encoding", ["gzip", "x-gzip", "GZIP"])
