@@ -29,6 +29,7 @@ from meshnode.ports import (
 from meshnode.v1 import replication_pb2
 from meshnode.wire.reads import generation_of
 from meshnode.wire.rounds import RoundAssembler, key_message, key_of, round_messages
+from meshnode.wire.varint import varint
 
 CHUNK_BYTES_MAX: Final = 1 << 20
 """Twice what the ports allow, an eighth of the message limit."""
@@ -36,6 +37,8 @@ TAIL_BYTES_MAX: Final = 512 << 20
 """Appended bases of a thin pack, in pieces of a chunk each; they are held in memory at both ends."""
 PACK_HEADER_BYTES: Final = 12
 
+_PACK_FIELD: Final = varint(replication_pb2.PrepareRequest.PACK_FIELD_NUMBER << 3 | 2)
+"""How a message of pack bytes begins. Written by hand they are copied once; protobuf copies them three times."""
 _PACK_ID = re.compile(r"[0-9a-f]{40}(?:[0-9a-f]{24})?\Z")
 _STEPS: Final = {
     "": ("open",),
@@ -70,7 +73,7 @@ def stage_messages(message: StageMessage) -> Iterator[bytes]:
     """What one step becomes on the wire: one message, or several for a round of many edits."""
     match message:
         case StageChunk(data):
-            yield replication_pb2.PrepareRequest(pack=data).SerializeToString()
+            yield b"".join((_PACK_FIELD, varint(len(data)), data))
         case StageIndex(data):
             yield replication_pb2.PrepareRequest(index=data).SerializeToString()
         case StageFix(fix):

@@ -210,14 +210,21 @@ class _Growing:
         """Write and hash what was gathered."""
         if self.descriptor < 0:
             self.descriptor = durable.create(self.path, os.O_RDWR | os.O_EXCL)
-        data = b"".join(self._pieces)
+        for piece in self._pieces:
+            self.put(piece, self.size - self._gathered)
+            self._gathered -= len(piece)
+            self._hash_on(piece)
         self._pieces.clear()
-        self.put(data, self.size - self._gathered)
-        self._gathered = 0
-        data = self._unhashed + data
-        hashed = max(len(data) - self._held_back, 0)
-        self._hash.update(memoryview(data)[:hashed])
-        self._unhashed = data[hashed:]
+
+    def _hash_on(self, piece: bytes) -> None:
+        """Hash what was held back and all of `piece` but its end, without a copy of it."""
+        end = self._unhashed + piece[-self._held_back :]
+        if len(piece) > self._held_back:
+            self._hash.update(self._unhashed)
+            self._hash.update(memoryview(piece)[: -self._held_back])
+        else:
+            self._hash.update(end[: -self._held_back])
+        self._unhashed = end[-self._held_back :]
 
     def put(self, data: bytes, offset: int) -> None:
         """Write at an offset."""

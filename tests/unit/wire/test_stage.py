@@ -51,6 +51,12 @@ def test_stream_with_a_pack_comes_back_equal_and_ends_with_its_round() -> None:
     assert reader.is_complete
 
 
+@pytest.mark.parametrize("size", [0, 1, 127, 128, 16_383, 16_384, CHUNK_BYTES_MAX])
+def test_pack_bytes_are_written_as_protobuf_writes_them(size: int) -> None:
+    data = b"p" * size
+    assert list(stage_messages(StageChunk(data))) == [PrepareRequest(pack=data).SerializeToString()]
+
+
 def test_round_without_objects_follows_the_opening_at_once() -> None:
     reader = _opened()
     assert _read(reader, ROUND) == [ROUND]

@@ -304,6 +304,33 @@ async def test_objects_of_a_round_that_is_aborted_meanwhile_are_refused_as_such(
     assert not list((git_disk.data / "incoming").glob(f"{FORK.repository}.*"))
 
 
+@pytest.mark.parametrize("size", [1, 7, 19, 20, 21, 40, 500])
+async def test_an_index_is_checked_whatever_pieces_it_comes_in(git_disk: GitTestDisk, size: int) -> None:
+    """Its last 20 bytes are the hash of all before them, and a piece may end anywhere among them."""
+    stores, pack = git_disk.open(), git_disk.pack([git_disk.objects.third])
+    round_ = (await created(stores, KEY)).update({})
+    arriving = await stores.packs.open_ingest(KEY, round_.round_id, "sha1")
+    await arriving.write(pack)
+    fix = await arriving.finish()
+    index = b"".join([chunk async for chunk in arriving.index()])
+    await arriving.close()
+
+    async def receive_index(data: bytes) -> None:
+        receive = await stores.packs.open_receive(KEY, round_.round_id, "sha1")
+        try:
+            await receive.write(pack)
+            await receive.finish(fix)
+            for start in range(0, len(data), size):
+                await receive.write_index(data[start : start + size])
+            await receive.finish_index()
+        finally:
+            await receive.close()
+
+    await receive_index(index)
+    with pytest.raises(Corrupt, match="index does not match"):
+        await receive_index(index[:1100] + bytes([index[1100] ^ 1]) + index[1101:])
+
+
 async def test_large_packs_arrive_whole_in_pieces_of_any_size(tmp_path: Path, git_disk: GitTestDisk) -> None:
     source = make_source(tmp_path / "large.git")
     noise = b"".join(hashlib.sha256(str(number).encode()).digest() for number in range(100_000))
