@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -14,22 +15,19 @@ from tests.bench.measure import Row, interleave
 from tests.bench.pushes import LARGE, LARGE_QUICK, MANY_REFS, TINY, new_commit
 from tests.bench.refs import fill
 from tests.bench.run import Bench
-from tests.e2e.cluster import git
-from tests.e2e.history import make_repository
+from tests.e2e.cluster import Cluster, git
+from tests.e2e.history import Shape, make_repository
 
 
 def measure(bench: Bench) -> None:
     """Parents of many objects and of many references, against a tiny one; at rest, and each time after a push."""
     large = replace(LARGE_QUICK if bench.is_quick else LARGE, branches=TINY.branches, tags=TINY.tags)
     count = 5_000 if bench.is_quick else 50_000
-    for parent, shape in {"tiny": TINY, "large": large, "branched": MANY_REFS}.items():
-        source = make_repository(bench.work / f"parent-{parent}.git", shape)
-        git("push", "--quiet", "--mirror", bench.cluster.url(1, f"forks/{parent}"), cwd=source)
-        bench.cluster.wait_consistent(f"forks/{parent}")
+    push_parents(bench.cluster, bench.work, {"tiny": TINY, "large": large, "branched": MANY_REFS})
     fill(bench, "forks/huge", count)
     what = {"large": f"{large.commits:,} commits", "branched": "1,700 references", "huge": f"{count:,} references"}
     with BenchClient(bench.cluster.data) as client:
-        ways = {parent: partial(_fork, client, parent) for parent in ("tiny", *what)}
+        ways = {parent: partial(fork, client, parent) for parent in ("tiny", *what)}
         tiny, *others = interleave(ways, rounds=bench.rounds(20), in_a_row=5)
         for ours in others:
             bench.table.add(
@@ -41,7 +39,15 @@ def measure(bench: Bench) -> None:
         bench.table.add(Row(f"a fork of {what['huge']} after a push, against the same", ours, tiny, "1x"))
 
 
-def _fork(client: BenchClient, parent: str, number: int | str) -> float:
+def push_parents(cluster: Cluster, work: Path, shapes: Mapping[str, Shape]) -> None:
+    """Make repositories for `fork`."""
+    for parent, shape in shapes.items():
+        source = make_repository(work / f"parent-{parent}.git", shape)
+        git("push", "--quiet", "--mirror", cluster.url(1, f"forks/{parent}"), cwd=source)
+        cluster.wait_consistent(f"forks/{parent}")
+
+
+def fork(client: BenchClient, parent: str, number: int | str) -> float:
     """Ask the node that leads the parent: another one would pass the call on, which has nothing to do with size."""
     request = repository_pb2.ForkRequest(source_name=f"forks/{parent}", name=f"forks/{parent}-{number}")
     leader = min(client.target.endpoints, key=lambda one: leader_rank(request.source_name, one.node))
@@ -54,4 +60,4 @@ def _fork_after_push(bench: Bench, client: BenchClient, source: Path, parent: st
     commit = new_commit(source, f"{parent} {number}")
     git("push", "--quiet", bench.cluster.url(1, f"forks/{parent}"), f"+{commit}:refs/heads/pushed", cwd=source)
     bench.cluster.wait_consistent(f"forks/{parent}")
-    return _fork(client, parent, f"pushed-{number}")
+    return fork(client, parent, f"pushed-{number}")

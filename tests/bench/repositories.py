@@ -9,13 +9,16 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from meshnode.v1 import ref_pb2, repository_pb2
 from tests.bench.client import BenchClient
+from tests.bench.forks import fork, push_parents
 from tests.bench.many import fill
-from tests.bench.measure import Row, Series
+from tests.bench.measure import Row, Series, interleave
+from tests.bench.pushes import MANY_REFS, TINY
 from tests.bench.removal import TURN_S, Removal, rejoined, tails
 from tests.bench.run import Bench
 from tests.e2e.cluster import Cluster, running_cluster
@@ -74,7 +77,7 @@ class _Measured:
         self.remove(names)
 
     def use(self, names: list[str]) -> None:
-        """Ask, restart, miss writes, create."""
+        """Ask, restart, miss writes, create, fork."""
         cluster = self._cluster
         self._add("first page of `repo list`", self._first_line_s("repo", "list"), "below 1 s")
         self._add("`cluster status`", self._seconds("cluster", "status"), "below 1 s")
@@ -90,6 +93,7 @@ class _Measured:
             later = [client.run(_create(client, f"later{number}")) for number in range(self._bench.rounds(7))]
             note = f"{1000 * min(later):.1f} to {1000 * max(later):.1f} ms; "
             self._add(f"{what}, after that", statistics.median(later), "below 10 ms", note=note)
+            self._fork(client)
 
     def rest(self, names: list[str], idle: Series) -> None:
         """Have the third node miss writes and stay away, while the others look at their replicas and come to rest."""
@@ -117,6 +121,13 @@ class _Measured:
         self._add("the rest of it: time a replica", took / max(1, moved), "the same with any number", note=note)
         note = f"at most {max(statuses):.1f} s; "
         self._add("`cluster status` meanwhile", statistics.median(statuses), "below 1 s", note=note)
+
+    def _fork(self, client: BenchClient) -> None:
+        parents = {f"{self._count}-tiny": TINY, f"{self._count}-branched": MANY_REFS}
+        push_parents(self._cluster, self._bench.work, parents)
+        ways = {parent: partial(fork, client, parent) for parent in parents}
+        tiny, large = interleave(ways, rounds=self._bench.rounds(10), in_a_row=5)
+        self._add("a fork of 4,000 commits and 1,700 references, against a tiny one", large.median_s, "1x", tiny)
 
     def _miss(self, client: BenchClient, names: list[str], branch: str) -> int:
         """Stop the third node and write without it; how many writes it has missed."""
