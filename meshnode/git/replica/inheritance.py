@@ -46,7 +46,7 @@ from meshnode.git.replica.transaction import peel
 from meshnode.ports import RefsSnapshot
 
 COPIED_MAX: Final = 200
-"""So many references are written anew in the time that a loose one takes."""
+"""References up to which a fork gets a file of its own: one short file is less to sync than a shared one and loose ones."""
 LOOSE_MAX: Final = 16
 """Loose references of a parent, or directories that they left empty, beyond which it is packed: each costs every fork an fsync."""
 _NO_LINK: Final = frozenset({errno.EMLINK, errno.EPERM, errno.EOPNOTSUPP, errno.ENOENT})
