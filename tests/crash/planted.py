@@ -22,7 +22,7 @@ def vote_before_the_record() -> None:
     """The journal record is written when the round is applied, not before the vote."""
     publish_objects = RoundSteps._publish_objects
 
-    def keep(self: RoundSteps, round_: Round, directory: Path) -> None:
+    def keep(self: RoundSteps, round_: Round, directory: Path, _inheritance: None) -> None:
         take_pack(self._replicas.quarantine(round_.key, round_.round_id), directory, round_)
 
     def publish(self: RoundSteps, key: ReplicaKey, round_id: Any) -> tuple[str, bytes]:
@@ -51,8 +51,8 @@ def references_before_the_publish() -> None:
     """References move with the vote."""
     journal = RoundSteps.journal
 
-    def eager(self: RoundSteps, round_: Round, directory: Path) -> None:
-        journal(self, round_, directory)
+    def eager(self: RoundSteps, round_: Round, directory: Path, inheritance: None) -> None:
+        journal(self, round_, directory, inheritance)
         git_dir = self._layout.repository(round_.key)
         for edit in round_.edits:
             (git_dir / edit.name).parent.mkdir(parents=True, exist_ok=True)

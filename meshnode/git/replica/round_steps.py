@@ -64,13 +64,16 @@ class RoundSteps:
         """Keep a round and its objects in a replica's journal."""
         self._replicas.begin_change(round_.key)
         try:
-            write_record(directory, *self._keep_objects(round_, directory, inheritance))
+            self._keep_round(round_, directory, inheritance)
             sync_directory(directory)
         except (OSError, MeshError):
             drop_record(directory, round_.round_id)
             raise
         self._empty_quarantine(round_)
         self._step(PREPARE_JOURNAL)
+
+    def _keep_round(self, round_: Round, directory: Path, inheritance: Inheritance | None) -> None:
+        write_record(directory, *self._keep_objects(round_, directory, inheritance))
 
     def _keep_objects(
         self, round_: Round, directory: Place, inheritance: Inheritance | None
