@@ -66,7 +66,7 @@ def scrub(ctx: click.Context, target: Target, name: str, *, is_json: bool) -> No
 @json_option
 @click.pass_context
 def optimize(ctx: click.Context, target: Target, name: str, *, is_json: bool) -> None:
-    """Have every replica combine its packs now, one after the other. Exit code 1 unless all did."""
+    """Have every replica combine its packs and pack its references now, one after the other. Exit code 1 unless all did."""
     request = pb.OptimizeRepositoryRequest(name=parse_repository_name(name))
     with progress(f"optimising the replicas of {name}"):
         answer = ask(

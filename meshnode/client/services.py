@@ -1097,7 +1097,7 @@ class MaintenanceService:
     async def optimize_repository(
         self, request: maintenance_pb2.OptimizeRepositoryRequest, *, timeout_ms: int = CALL_MS
     ) -> maintenance_pb2.OptimizeRepositoryResponse:
-        """Combine packs and bring the commit graph up to date, one replica after the other.
+        """Combine packs, pack references and bring the commit graph up to date, one replica after the other.
 
         Happens by itself as well.
         """

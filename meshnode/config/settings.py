@@ -225,7 +225,7 @@ class UpkeepSettings:
     """`[upkeep]`: keeping replicas fast."""
 
     interval_ms: int = 300_000
-    """Time from one look at the packs of replicas that got some to the next; 0 means only on demand. Five minutes: a look costs a
+    """Time from one look at replicas that were written to until the next; 0 means only on demand. Five minutes: a look costs a
     directory listing and 1 KiB a pack."""
     packs_min: int = 24
     """Packs of one replica from which on some are combined; twice as many while a node takes part in 20 writes a second. Each

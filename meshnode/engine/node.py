@@ -216,6 +216,7 @@ class NodeEngine:
             on_repair=self._on_repair,
             on_doubt=self._on_doubt,
             on_pack=self._on_pack,
+            on_edits=self._on_edits,
             activity=self.activity,
             ready=self._make_ready,
             note_new=self._on_new,
@@ -550,6 +551,9 @@ class NodeEngine:
 
     def _on_pack(self, key: ReplicaKey, is_everything: bool) -> None:
         self.upkeeper.note_pack(key, is_everything=is_everything)
+
+    def _on_edits(self, key: ReplicaKey) -> None:
+        self.upkeeper.note_edits(key)
 
     async def _on_elsewhere(self, record: Record) -> None:
         """A record names a partition that its family was not known to live in; it may be new."""

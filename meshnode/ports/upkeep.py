@@ -1,4 +1,4 @@
-"""Keeping replicas fast: fewer packs, a commit graph."""
+"""Keeping replicas fast: fewer packs, a commit graph, references in one file."""
 
 from __future__ import annotations
 
@@ -45,12 +45,20 @@ class Upkeep(Protocol):
         """Bring the commit graph up to the references. Raises Corrupt, Overloaded."""
         ...
 
+    async def pack_references(self, key: ReplicaKey, *, is_asked: bool = False) -> int:
+        """Move references that have a file each into the one for all, durably; how many. Unless it `is_asked`, only where they are many.
+
+        Raises:
+            RepositoryNotFound, Corrupt, Overloaded. ReplicaBehind: a round is half applied.
+        """
+        ...
+
 
 class Upkeeping(Protocol):
     """This node's housekeeping on demand."""
 
     async def optimise(self, key: ReplicaKey) -> UpkeepReport:
-        """Combine this node's packs of a repository now.
+        """Combine this node's packs of a repository now, and pack its references.
 
         Raises:
             RepositoryNotFound: no replica here.

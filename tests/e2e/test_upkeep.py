@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import re
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from meshnode.git.replica.upkeep import LOOSE_MIN
 from tests.e2e.cluster import Cluster, git, list_refs
 from tests.e2e.history import Shape, make_repository
+from tests.e2e.waiting import wait_until
 
 PUSHES = 12
 
@@ -39,6 +42,23 @@ def test_packs_are_combined_on_every_replica_while_clients_clone(
     assert list_refs(tmp_path / "after") == list_refs(cluster.url(3, name))
     again = cluster.json("repo", "optimize", name)
     assert [replica["packs_before"] for replica in again["replicas"]] == [1, 1, 1]
+
+
+def test_a_branch_for_each_push_leaves_no_file_for_each(cluster: Cluster, name: str, work: Path) -> None:
+    def loose(node: int) -> int:
+        return sum(len(files) for _, _, files in os.walk(cluster.replica_path(node, name) / "refs"))
+
+    for number in range(2 * LOOSE_MIN // 3):  # fewer than four references of a push are files of their own
+        commit = git("commit-tree", "HEAD^{tree}", "-p", "HEAD", "-m", str(number), cwd=work).stdout.strip()
+        branches = [f"{commit}:refs/heads/task/{number}/{part}" for part in range(3)]
+        git("push", "--quiet", cluster.url(1, name), *branches, cwd=work)
+    cluster.wait_consistent(name)
+    wait_until(lambda: max(map(loose, cluster.numbers)) <= LOOSE_MIN, deadline_s=120, what="references are packed")
+    assert cluster.json("repo", "optimize", name)["ok"]
+    for node in cluster.numbers:
+        assert loose(node) == 0
+        assert list_refs(cluster.replica_path(node, name)) == list_refs(cluster.url(node, name))
+    assert cluster.json("repo", "verify", name)["ok"]
 
 
 def test_clones_of_a_repository_in_one_large_pack_go_by_its_bitmap_and_get_no_more_than_they_asked_for(

@@ -34,6 +34,8 @@ class Packs:
         for _ in range(count):
             self.add(1)
         self.combined = self.graphs = self.urgent = 0
+        self.packings: list[bool] = []
+        """For each look at the references, whether somebody asked for it."""
         self.took_ms = 1_000
         self.bytes_per_ms = 0
         """With it, large packs take longer."""
@@ -71,6 +73,11 @@ class Packs:
         assert key
         self.graphs += 1
         self.there = {name: replace(pack, is_after_graph=False) for name, pack in self.there.items()}
+
+    async def pack_references(self, key: ReplicaKey, *, is_asked: bool = False) -> int:
+        assert key
+        self.packings.append(is_asked)
+        return 0
 
 
 Story = Callable[[MemoryCluster, dict[str, Packs]], Awaitable[None]]
@@ -129,6 +136,20 @@ def test_what_rests_is_not_looked_at_again_but_what_got_a_pack_or_could_not_be_l
         assert await looks() == 0
 
     play(story, count=5)
+
+
+def test_references_are_looked_at_after_writes_that_bring_no_pack_and_when_somebody_asks() -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper = cluster.engine("n1").upkeeper
+        await cluster.clock.sleep(3 * upkeeper.settings.interval_ms)
+        assert [one.packings for one in packs.values()] == [[False]] * 3, "once after a start"
+        await cluster.set_ref("n1", NAME, "a" * 40)
+        await cluster.clock.sleep(3 * upkeeper.settings.interval_ms)
+        assert [one.packings for one in packs.values()] == [[False, False]] * 3
+        await upkeeper.optimise(await key_of(cluster))
+        assert packs["n1"].packings == [False, False, True]
+
+    play(story, count=1)
 
 
 def test_a_long_history_that_comes_at_once_has_a_commit_graph_soon() -> None:

@@ -81,14 +81,17 @@ class Replicas:
         on_repair: Callable[[ReplicaKey, str], None],
         on_doubt: Callable[[ReplicaKey, str], None],
         on_pack: Callable[[ReplicaKey, bool], None],
+        on_edits: Callable[[ReplicaKey], None],
         activity: NodeActivity,
         ready: Callable[[ReplicaKey], Awaitable[None]],
         note_new: Callable[[ReplicaKey], None],
     ) -> None:
         """`on_repair` has a replica compared with its record, `on_doubt` has its objects looked at, `on_pack` counts the
-        packs that come to it, and is told whether one has everything there is. `ready` and `note_new` are those of `FirstUse`.
+        packs that come to it, and is told whether one has everything there is; `on_edits` hears of updates that bring none.
+        `ready` and `note_new` are those of `FirstUse`.
         """
         self.note_pack = on_pack
+        self._on_edits = on_edits
         self.ready = ready
         """Called with a replica before anything is done with it, and before its lock is taken; returns when it may be
         used."""
@@ -214,6 +217,8 @@ class Replicas:
         self.activity.end_trouble(round_.key, Trouble.BLOCKED)
         if round_.has_pack:
             self.note_pack(round_.key, False)
+        elif round_.kind is WriteKind.UPDATE:
+            self._on_edits(round_.key)
         return state
 
     async def lacks(self, round_: Round, refs: Mapping[RefName, RefValue]) -> bool:

@@ -3,8 +3,9 @@
     a pack comes in --counted--> `upkeep.packs_min` there: look --> something to combine? --> the repository's turn --> combine
     the first pack since the start, or one with everything there is: look, as nobody knows what is there
     packs were combined, and then none came for a moment: look whether one is to be made of all
-    every `upkeep.interval_ms`: look at replicas that packs came to since the last look, or where it led to nothing
+    every `upkeep.interval_ms`: look at replicas that were written to since the last look, or where it led to nothing
     after a start, and once a day: look at all of them; what came before this node started was not counted
+    each look ends with the references: where many have a file each, they are packed
 
 The turn, a leased key, is advice: without it the replicas of a busy repository, which get their packs at the same moment, would
 all be at it at once. It is waited for a moment at a time, and done without where packs have become many. Light work and heavy
@@ -82,7 +83,7 @@ class Upkeeper:
     on_doubt: Callable[[ReplicaKey, str], None]
     """Has a replica looked at whose packs git could not read."""
     _new: Counter[ReplicaKey] = field(default_factory=Counter, init=False)
-    """Packs that came in since the last look."""
+    """Packs that came in since the last look; 0 where only references moved."""
     _seen: LruCache[ReplicaKey, int] = field(default_factory=lambda: LruCache(SEEN_MAX), init=False)
     """Packs that the last look found, or left; one that is forgotten has the next pack looked at."""
     _postponed: set[ReplicaKey] = field(default_factory=set, init=False)
@@ -129,12 +130,18 @@ class Upkeeper:
             del self._new[key]
             self.site.supervisor.spawn("upkeep-due", self._keep_up(key))
 
+    def note_edits(self, key: ReplicaKey) -> None:
+        """Have the next pass look at a replica whose references moved without a pack."""
+        if self.settings.interval_ms:
+            self._new.setdefault(key, 0)
+
     async def optimise(self, key: ReplicaKey, *, packs_min: int = ASKED_PACKS_MIN) -> UpkeepReport:
-        """Combine packs, from `packs_min` on, and bring the commit graph up to date. Raises as `ports.Upkeeping`."""
+        """Combine packs, from `packs_min` on, bring the commit graph up to date, pack references. Raises as `ports.Upkeeping`."""
         report = await self._combine(key, packs_min, may_hurry=False)
         if self._since_graph.peek(key):
             self._since_graph.drop(key)
             await self.upkeep.write_commit_graph(key)
+        await self._pack_references(key, is_asked=True)
         return report
 
     # ------------------------------------------------------------ when
@@ -143,7 +150,7 @@ class Upkeeper:
         return self.settings.packs_min * (BUSY_FACTOR if self.activity.is_busy() else 1)
 
     async def _run_forever(self) -> None:
-        """Look at the replicas that packs have come to."""
+        """Look at the replicas that were written to."""
         while True:
             await elapse(self.site.clock, lambda: self.settings.interval_ms)
             await self._look_at([*self._new.keys() | self._postponed], REST_FACTOR)
@@ -197,6 +204,7 @@ class Upkeeper:
                     if not report.removed:
                         break
                     self._await_rest(key)
+                await self._pack_references(key, is_asked=False)
                 self._postponed.discard(key)
                 return
             except (Overloaded, ReplicaBehind) as error:  # the turn is taken, there is no room, or it is being repaired
@@ -264,6 +272,10 @@ class Upkeeper:
             },
         )
         return report
+
+    async def _pack_references(self, key: ReplicaKey, *, is_asked: bool) -> None:
+        if packed := await self.upkeep.pack_references(key, is_asked=is_asked):
+            log.info("references_packed", extra={"repository": key.repository, "references": packed})
 
     @asynccontextmanager
     async def _turn(self, key: ReplicaKey) -> AsyncIterator[None]:

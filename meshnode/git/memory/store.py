@@ -95,6 +95,11 @@ class MemoryUpkeep:
     async def write_commit_graph(self, key: ReplicaKey) -> None:
         """Nothing is there to be written."""
 
+    async def pack_references(self, key: ReplicaKey, *, is_asked: bool = False) -> int:
+        """No reference has a file."""
+        del key, is_asked
+        return 0
+
 
 class MemoryReplicaStore:
     """`ReplicaStore` in memory."""

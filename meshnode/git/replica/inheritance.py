@@ -112,7 +112,7 @@ def _share(
     symbolic = [name for name in names if snapshot.refs.get(name, "").startswith(SYMBOLIC)]
     if len(names) - len(symbolic) > LOOSE_MAX or len(empty) > LOOSE_MAX:
         replicas.begin_change(parent)
-        pack_loose(git_dir, snapshot.refs, snapshot.peeled)
+        pack_loose(git_dir, snapshot.refs, snapshot.peeled, len(names))
         names = symbolic
     durable.unlink(packed, is_missing_fine=True)
     try:

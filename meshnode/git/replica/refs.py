@@ -15,6 +15,7 @@ import re
 import time
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -141,11 +142,22 @@ def list_loose(git_dir: Path) -> tuple[list[RefName], list[str]]:
     return names, empty
 
 
-def pack_loose(git_dir: Path, refs: Mapping[RefName, RefValue], peeled: Mapping[RefName, ObjectId]) -> None:
-    """Have `packed-refs` alone say what the files say together, which is `refs`, durably. Symbolic references stay loose."""
+def has_loose(git_dir: Path, count: int) -> bool:
+    """Whether at least so many references are loose; it needs no lock, and looks no further."""
+    return sum(1 for _ in islice(_loose_names(git_dir, "refs"), count)) == count
+
+
+def pack_loose(git_dir: Path, refs: Mapping[RefName, RefValue], peeled: Mapping[RefName, ObjectId], most: int) -> int:
+    """Have `packed-refs` say what the files say together, which is `refs`, and remove `most` loose ones at most, durably.
+
+    Returns how many went. Symbolic references stay loose.
+    """
     names, empty = list_loose(git_dir)
-    write_packed(git_dir, refs, peeled, ())
-    remove_loose(git_dir, [name for name in names if not refs.get(name, "").startswith(SYMBOLIC)], empty)
+    direct = [name for name in names if not refs.get(name, "").startswith(SYMBOLIC)][:most]
+    if direct:
+        write_packed(git_dir, refs, peeled, ())
+    remove_loose(git_dir, direct, empty)
+    return len(direct)
 
 
 def remove_loose(git_dir: Path, names: Collection[RefName], empty: Collection[str]) -> None:

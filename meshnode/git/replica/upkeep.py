@@ -1,4 +1,4 @@
-"""Combines packs and writes commit graphs. Implements `ports.Upkeep`.
+"""Combines packs, writes commit graphs and packs references. Implements `ports.Upkeep`.
 
     pack-objects --stdin-packs -> new pack, synced -> every object of the old ones is in it? -> it takes their place
                                                                                                 (`exchange.py`)
@@ -34,6 +34,7 @@ from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, e
 from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.journal import HASH_BYTES, read_journal
 from meshnode.git.replica.packs import pack_names
+from meshnode.git.replica.refs import has_loose, pack_loose
 from meshnode.git.replica.removal import tidy_after_upkeep
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import UpkeepReport
@@ -52,6 +53,12 @@ BITMAP_OBJECTS_MIN: Final = 10_000
 """Fewer are walked in a twentieth of a second."""
 NICENESS: Final = 10
 """Work that is not urgent gets a tenth of what a node gets where both want the processor, and all that is left over."""
+LOOSE_MIN: Final = 200
+"""Loose references from which on they are packed, if they also take more of the disk than `packed-refs`, which is written anew."""
+LOOSE_BYTES: Final = 4_096
+"""What a loose reference takes of a disk."""
+LOOSE_PER_STEP: Final = 5_000
+"""Files that are removed while writes wait."""
 _INDEXES_AT_ONCE: Final = 64
 """Indexes that are open together while a new pack is held against them."""
 _MAGIC: Final = b"\377tOc\0\0\0\2"
@@ -130,6 +137,19 @@ class GitUpkeep:
             key, ["commit-graph", "write", "--reachable", "--split", "--no-progress"], b"", GRAPH_MS, NICENESS
         )
         await on_disk(_touch, _graph_of(self._replicas.layout.objects(key)))
+
+    async def pack_references(self, key: ReplicaKey, *, is_asked: bool = False) -> int:
+        """Move loose references into `packed-refs`, with writes let in between the steps."""
+        git_dir = self._replicas.layout.repository(key)
+        if not is_asked and not await on_disk(_has_many_loose, git_dir):
+            return 0
+        packed, step = 0, LOOSE_PER_STEP
+        while step == LOOSE_PER_STEP:
+            async with self._replicas.changing(key):
+                snapshot = await self._replicas.snapshot_locked(key)
+                step = await on_disk(pack_loose, git_dir, snapshot.refs, snapshot.peeled, LOOSE_PER_STEP)
+            packed += step
+        return packed
 
     async def _pack_with_bitmap(self, key: ReplicaKey, place: Path, *, is_urgent: bool) -> str:
         """Every object that the replica has now; "" where its references are not settled, or lead to what git cannot read.
@@ -215,6 +235,14 @@ class GitUpkeep:
                 raise disk_full()
             raise Corrupt(f"git {args[0]} failed", complaint=complaint)
         return done.stdout
+
+
+def _has_many_loose(git_dir: Path) -> bool:
+    try:
+        packed_bytes = os.stat(f"{git_dir}/packed-refs").st_size
+    except FileNotFoundError:
+        packed_bytes = 0
+    return has_loose(git_dir, max(LOOSE_MIN, packed_bytes // LOOSE_BYTES))
 
 
 def _link_packs(directory: Path, names: Sequence[str], place: Path) -> None:
