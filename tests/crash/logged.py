@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from meshnode.base.ids import HEAD, ObjectId, RepositoryName, symbolic
+from meshnode.base.ids import HEAD, ObjectId, RefName, RepositoryName, symbolic
 from meshnode.core.round import Round, WriteKind
+from meshnode.git.replica.inheritance import COPIED_MAX
 from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes
 from tests.crash.ledger import Dropped
 from tests.crash.scenario import Scenario
@@ -96,6 +97,34 @@ class LoggedCombine(Logged):
         aborted = await self.vote(site, objects.third, self.writes.update({MAIN: objects.third}))
         site.tell(Dropped(aborted))
         await site.stores.store.discard(KEY, aborted.round_id)
+
+
+class LoggedPacking(Logged):
+    """References that only the log has durably are packed; then one moves on, and one takes the name of another's directory."""
+
+    async def act(self, site: Site) -> None:
+        objects, writes = site.objects, self.writes
+        await self.create(site)
+        await self.push(site, objects.second, {MAIN: objects.second, NESTED: objects.second})
+        assert await site.stores.upkeep.pack_references(KEY, is_asked=True) == 2
+        await site.publish(writes, await site.vote(writes.update({NESTED: None})))
+        await self.push(site, objects.third, {MAIN: objects.third, NESTED.rpartition("/")[0]: objects.third})
+
+
+class LoggedInheritance(Logged):
+    """A fork shares packed references and copies a loose one that only the log has durably; then the parent's are packed."""
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        await self.create(site)
+        many = {RefName(f"refs/heads/many/{number:03}"): site.objects.first for number in range(COPIED_MAX)}
+        await site.publish(self.writes, await site.vote(self.writes.update(many)))
+
+    async def act(self, site: Site) -> None:
+        await self.push(site, site.objects.second, {NESTED: site.objects.second})
+        fork = Writes(FORK)
+        await site.fork(fork, fork.inherit(self.writes))
+        assert await site.stores.upkeep.pack_references(KEY, is_asked=True)
 
 
 class LoggedFamily(Logged):

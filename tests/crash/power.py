@@ -4,6 +4,7 @@
     names    all names as they are now, and of each file the bytes that were synced
     mixed    for each file and directory one or the other, by chance; of bytes that were not synced, sometimes half
 
+A rename is whole, as on a file system with a journal: what was synced under one name is not lost between two directories.
 What git writes, it syncs itself (`core.fsync`); names are left to us.
 """
 
@@ -35,6 +36,9 @@ class PowerCut:
         """A descriptor for each inode: its number is not given again, and it can be read when it has no name."""
         self._ours: set[int] = set()
         self._synced: dict[int, Kept] = {}
+        self._moves: list[tuple[int, int, str, int]] = []
+        """Renames of synced names: from which directory into which, the new name, the inode."""
+        self._left_of: dict[int, Kept] = {}
         self._sync_all()
 
     @contextmanager
@@ -47,18 +51,27 @@ class PowerCut:
         yield
         if change.kind == "create":
             self._ours.add(self._inode(change.path))
+        elif change.kind == "rename" and change.path.parent != change.target.parent:
+            source, moved = self._inode(change.path.parent), self._inode(change.target)
+            if self._synced.get(source, {}).get(change.path.name) == moved:
+                self._moves.append((source, self._inode(change.target.parent), change.target.name, moved))
         elif change.kind == "sync":
             inode = self._inode(Path(f"/proc/self/fd/{change.descriptor}"))
             self._synced[inode] = self._now(inode)
+            self._moves = [move for move in self._moves if move[1] != inode]
         elif change.kind == "sync_all":
             self._sync_all()
 
     def cut(self) -> None:
         """Cut the power now."""
+        for source, target, name, moved in self._moves:
+            if moved not in self._kept(source).values() and moved not in self._kept(target).values():
+                self._left_of[target] = {**self._kept(target), name: moved}
         self._write(self._inode(self._root), self._left)
         die()
 
     def _sync_all(self) -> None:
+        self._moves.clear()
         for path in (self._root, *self._root.rglob("*")):
             self._synced[self._inode(path)] = self._now(self._inode(path))
 
@@ -73,6 +86,11 @@ class PowerCut:
         return {inside.name: self._inode(inside) for inside in path.iterdir()} if path.is_dir() else path.read_bytes()
 
     def _kept(self, inode: int) -> Kept:
+        if inode not in self._left_of:
+            self._left_of[inode] = self._draw(inode)
+        return self._left_of[inode]
+
+    def _draw(self, inode: int) -> Kept:
         now = self._now(inode)
         is_written = self._mode == "mixed" and self._chance.random() < 0.5
         if isinstance(now, dict):

@@ -9,12 +9,12 @@ from meshnode.core.losses import record_after_loss
 from meshnode.core.record import Record, RepositoryState, record_excluding
 from meshnode.core.refs import digest_of
 from meshnode.ports import ReplicaState
-from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, Writes, ingest
+from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes, ingest
 from tests.crash.ledger import OWN, PARTITION, Begun, Published, Recorded
 from tests.crash.recovery import started
 from tests.crash.scenario import Scenario
 from tests.crash.site import Site
-from tests.crash.writes import Push, create, forked
+from tests.crash.writes import NESTED, Push, create, forked
 
 ROUND = RoundId("9" * 32)
 
@@ -162,6 +162,20 @@ class Combine(Push):
 
     async def heal(self, site: Site) -> None:
         await site.stores.upkeep.write_commit_graph(KEY)
+
+
+class PackReferences(Push):
+    """Loose references go into `packed-refs`: an annotated tag, one that hides a line there, one in a directory of its own."""
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        objects = site.objects
+        await site.stores.upkeep.pack_references(KEY, is_asked=True)
+        draft = self.writes.update({MAIN: objects.third, NESTED: objects.third, TAG: objects.tag})
+        await site.publish(self.writes, await site.coordinate(draft, [objects.third, objects.tag], [objects.first]))
+
+    async def act(self, site: Site) -> None:
+        assert await site.stores.upkeep.pack_references(KEY, is_asked=True) == 3
 
 
 class Leave(Push):

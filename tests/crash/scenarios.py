@@ -4,12 +4,22 @@ from __future__ import annotations
 
 from typing import Final
 
-from tests.crash.logged import LoggedBesideGit, LoggedCombine, LoggedCreate, LoggedFamily, LoggedPushes, LoggedTurns
+from tests.crash.logged import (
+    LoggedBesideGit,
+    LoggedCombine,
+    LoggedCreate,
+    LoggedFamily,
+    LoggedInheritance,
+    LoggedPacking,
+    LoggedPushes,
+    LoggedTurns,
+)
 from tests.crash.repairs import (
     Bury,
     BuryAlone,
     Combine,
     Leave,
+    PackReferences,
     Rebase,
     SetAside,
     SetAsideParent,
@@ -69,6 +79,7 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
         Bury,
         BuryAlone,
         Combine,
+        PackReferences,
         Leave,
         Rebase,
         SetAside,
@@ -79,6 +90,8 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
         LoggedTurns,
         LoggedBesideGit,
         LoggedCombine,
+        LoggedPacking,
+        LoggedInheritance,
         LoggedFamily,
     )
 }
