@@ -170,11 +170,10 @@ class _Measured:
 
     def _wait_looked(self) -> None:
         """Wait until every node has looked at all of its replicas."""
-        wait_until(
-            lambda: all(_has_looked(self._cluster.node_path(node)) for node in self._running()),
-            deadline_s=LOOKED_S,
-            what="every replica is looked at",
-        )
+        end = time.perf_counter() + LOOKED_S
+        while not all(_has_looked(self._cluster.node_path(node)) for node in self._running()):
+            assert time.perf_counter() < end, "not every replica is looked at"
+            time.sleep(1)  # `wait_until` would take a quarter of a core from the nodes
 
     def _processor_s(self) -> float:
         """Processor time of one node, over a while in which nobody asks anything."""
