@@ -1,4 +1,4 @@
-"""Scenarios of small rounds that go by the redo log, and of what comes between them. The power is cut in these."""
+"""Scenarios of small rounds that go by the redo log, and of what comes between them."""
 
 from __future__ import annotations
 

@@ -9,7 +9,8 @@ from meshnode.core.losses import record_after_loss
 from meshnode.core.record import Record, RepositoryState, record_excluding
 from meshnode.core.refs import digest_of
 from meshnode.ports import ReplicaState
-from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes, ingest
+from tests.adapters.git.replica.test_bitmaps import add_many
+from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes, git, ingest
 from tests.crash.ledger import OWN, PARTITION, Begun, Published, Recorded
 from tests.crash.recovery import started
 from tests.crash.scenario import Scenario
@@ -162,6 +163,24 @@ class Combine(Push):
 
     async def heal(self, site: Site) -> None:
         await site.stores.upkeep.write_commit_graph(KEY)
+
+
+class CombineWithBitmap(Combine):
+    """The same with so many objects that the pack gets a bitmap."""
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        add_many(site.stores.replicas.layout.repository(KEY))
+
+    async def act(self, site: Site) -> None:
+        await super().act(site)
+        assert list(site.stores.replicas.layout.packs(KEY).glob("*.bitmap"))
+
+    async def heal(self, site: Site) -> None:
+        layout = site.stores.replicas.layout
+        if any(layout.packs(KEY).glob("*.bitmap")):
+            git("rev-list", "--test-bitmap", MAIN, git_dir=layout.repository(KEY))
+        await super().heal(site)
 
 
 class PackReferences(Push):

@@ -237,7 +237,7 @@ def run_scenario(name: str, work: Path, options: argparse.Namespace) -> Outcome:
     if not options.planted and not stage.scenario.is_logged:
         outcome.problems += [f"{name}: {complaint}" for complaint in check_order(found.points)]
     deaths = list(plan_deaths(found.changes, is_behind_each=options.all_modes))
-    if stage.scenario.is_logged or options.cuts:
+    if stage.scenario.is_logged or not options.planted:  # a planted bug is known by what a kill shows of it
         deaths = [*plan_cuts(found.changes)][::-1] + deaths
     if options.point:
         deaths = [(options.point, options.mode)]
@@ -267,7 +267,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--survey", action="store_true", help="check completeness and order of syncs, kill nobody")
     parser.add_argument("--point", type=int, default=0, help="die at this change only")
     parser.add_argument("--mode", choices=[*MODES, *CUTS], default=BEFORE)
-    parser.add_argument("--cuts", action="store_true", help="cut the power too where the redo log is not used")
     parser.add_argument("--all-modes", action="store_true", help="die behind every change too")
     parser.add_argument(
         "--planted",

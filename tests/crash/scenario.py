@@ -14,7 +14,7 @@ class Scenario:
     is_set_aside = False
     """Whether a damaged copy may be left."""
     is_logged = False
-    """Whether small steps go by the redo log. Then a power cut shows what the order of syncs shows of others."""
+    """Whether small steps go by the redo log. Then the order of syncs says nothing, and only power cuts do."""
 
     async def prepare(self, site: Site) -> None:
         """Make what is on disk before; nothing dies here."""

@@ -28,7 +28,7 @@ NOT_NEEDED = re.compile(
     r"|repositories/7/\w+/mesh/filling(\.tmp)?"  # an empty file
     r"|repositories/7/\w+/mesh(/journal)?"  # synced as a whole, then again; an old history that went
     r"|repositories/7/\w+(/refs/heads)?"  # synced for references, then for HEAD; for a rewritten packed-refs, or not
-    r")|combine repositories/7/\w+/objects/pack"  # packs went that were combined: the next start takes them away again
+    r")|combine[\w-]* repositories/7/\w+/objects/pack"  # packs went that were combined: the next start takes them away again
 )
 """Syncs that can be left out where the scenario's other ones do the same."""
 

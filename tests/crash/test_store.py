@@ -14,7 +14,7 @@ from tests.crash.scenarios import SCENARIOS
 from tests.forks import import_before_forks, run_fork
 
 SHARE_S = 3
-"""For one scenario, beside the quarter of its deaths that is always died; the longest takes ten seconds of a quiet core."""
+"""For one scenario, beside the quarter of its deaths that is always died; the longest takes a minute of a quiet core."""
 ENDS_S = 1_500.0
 
 import_before_forks(crash_run.__name__)

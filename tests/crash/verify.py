@@ -44,7 +44,7 @@ _KEPT: Final = re.compile(
     r"lock|touched/\d+-[0-9a-f]{32}|deleted/\d+-[0-9a-f]{32}\.json"
     r"|repositories/\d+/[0-9a-f]{32}/(config|HEAD|packed-refs|refs/.*(?<!\.lock)|mesh/(state\.json|history)"
     r"|objects/info/(alternates|commit-graphs/(commit-graph-chain|graph-[0-9a-f]+\.graph))"
-    r"|objects/pack/pack-[0-9a-f]+\.(pack|idx))"
+    r"|objects/pack/pack-[0-9a-f]+\.(pack|idx|bitmap))"
 )
 _ASIDE: Final = re.compile(r"damaged/\d+-[0-9a-f]{32}-\d+/.*")
 
@@ -157,7 +157,8 @@ class _Verifier:
             for path in files
             if not _KEPT.fullmatch(path) and not (self.scenario.is_set_aside and _ASIDE.fullmatch(path))
         ]
-        left += [path for path in files if path.endswith(".pack") and path.removesuffix("pack") + "idx" not in files]
+        of_packs = [path for path in files if path.endswith((".pack", ".bitmap"))]
+        left += [path for path in of_packs if f"{path.rpartition('.')[0]}.idx" not in files]
         if left:
             self.problems.append(f"{len(left)} left over: {', '.join(sorted(left)[:3])}")
 

@@ -58,6 +58,7 @@ def _freeze(git_dir: Path, path: Path, object_format: str, refs: Mapping[RefName
     write_new(path / "packed-refs", "".join(lines).encode())
     head = refs.get(HEAD, symbolic(_UNBORN))
     target = symbolic_target(head)
+    durable.unlink(path / HEAD)  # the skeleton's
     write_new(path / HEAD, f"{head}\n".encode() if target is None else f"ref: {target}\n".encode())
 
 
