@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
-import time
+import os
 from functools import partial
 from pathlib import Path
 
 from tests.bench.clients import seconds_of_git
+from tests.bench.least_server import running_least_server
 from tests.bench.measure import Row, interleave
 from tests.bench.run import Bench
 from tests.e2e.cluster import git
@@ -51,32 +51,27 @@ def _large(bench: Bench) -> None:
     pack_bytes = sum(path.stat().st_size for path in (source / "objects/pack").glob("*.pack"))
 
     def push(url: str, number: int) -> float:
-        return seconds_of_git("push", "--quiet", "--mirror", url.format(number=number), cwd=source)
+        seconds = seconds_of_git("push", "--quiet", "--mirror", url.format(number), cwd=source)
+        os.sync()  # or the next one would pay for what this one has left unwritten
+        return seconds
 
-    rounds = bench.rounds(10)
+    rounds, baseline = bench.rounds(20), bench.baseline
     for number in range(rounds):
-        bench.baseline.create(f"bench/large-{number}")
-    ours, other, checked = interleave(
-        {
-            "three replicas": lambda number: push(bench.cluster.url(1, "bench/large-{number}"), number),
-            "http-backend": lambda number: push(bench.baseline.url("bench/large-{number}"), number),
-            "the check alone": lambda number: _seconds_of_check(source, bench.work / f"checked-{number}.git"),
-        },
-        rounds=rounds,
-    )
+        baseline.create(f"bench/large-{number}")
+        baseline.create(f"bench/checked-{number}")
+        git("config", "receive.fsckObjects", "true", cwd=baseline.path(f"bench/checked-{number}"))
+        git("init", "--quiet", "--bare", str(bench.work / f"least-{number}"))
+    with running_least_server(bench.work) as least_url:
+        urls = {
+            "three replicas": bench.cluster.url(1, "bench/large-{}"),
+            "http-backend": baseline.url("bench/large-{}"),
+            "the least server": f"{least_url}/least-{{}}",
+            "http-backend that checks": baseline.url("bench/checked-{}"),
+        }
+        ours, other, least, checking = interleave({way: partial(push, url) for way, url in urls.items()}, rounds=rounds)
     bench.table.add(Row(f"large push, {pack_bytes / 1e6:.0f} MB pack", ours, other, "at most 1.1x"))
-    bench.table.add(Row("git's check of that pack, with no server and no copy", checked, other, "told"))
-
-
-def _seconds_of_check(source: Path, place: Path) -> float:
-    """What no checked push can do without: the client makes the pack, and git indexes it with `--strict`."""
-    git("init", "--quiet", "--bare", str(place))
-    packing = ["git", "pack-objects", "--all", "--stdout", "--delta-base-offset", "-q"]
-    began = time.perf_counter()
-    with subprocess.Popen(packing, cwd=source, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as client:
-        checking = ["git", "index-pack", "--stdin", "--strict"]
-        subprocess.run(checking, cwd=place, stdin=client.stdout, stdout=subprocess.DEVNULL, check=True)
-    return time.perf_counter() - began
+    bench.table.add(Row("the same against a server that checks each object, as we do", ours, checking, "told"))
+    bench.table.add(Row("git's check of that pack and two synced copies, and nothing else", least, other, "told"))
 
 
 def new_commit(repository: Path, message: str) -> str:
