@@ -19,7 +19,7 @@ from tests.bench.forks import fork, push_parents
 from tests.bench.many import fill
 from tests.bench.measure import Row, Series, interleave
 from tests.bench.pushes import MANY_REFS, TINY
-from tests.bench.removal import TURN_S, Removal, rejoined, tails
+from tests.bench.removal import STAYING, TURN_S, Removal, rejoined, tails
 from tests.bench.run import Bench
 from tests.e2e.cluster import Cluster, running_cluster
 from tests.e2e.command import run_program
@@ -65,7 +65,6 @@ class _Measured:
         cluster = self._cluster
         cluster.meshnode("repo", "create", TEMPLATE)
         cluster.wait_consistent(TEMPLATE)
-        idle = Series("empty", [self._processor_s()])
         for command in ("repo list", "cluster status", "doctor"):  # their bytecode is made, as an installation has it
             self._seconds(*command.split())
         cluster.down()
@@ -73,7 +72,7 @@ class _Measured:
         asyncio.run(fill(cluster.data, [cluster.node_path(node) for node in cluster.numbers], TEMPLATE, names))
         cluster.up()
         self.use(names)
-        self.rest(names, idle)
+        self.rest(names)
         self.remove(names)
 
     def use(self, names: list[str]) -> None:
@@ -95,13 +94,13 @@ class _Measured:
             self._add(f"{what}, after that", statistics.median(later), "below 10 ms", note=note)
             self._fork(client)
 
-    def rest(self, names: list[str], idle: Series) -> None:
+    def rest(self, names: list[str]) -> None:
         """Have the third node miss writes and stay away, while the others look at their replicas and come to rest."""
         with BenchClient(self._cluster.data) as client:
             missed = self._miss(client, names, "refs/heads/away")
         left_at = time.perf_counter()
         self._add("until every replica is looked at", _timed(self._wait_looked), "told")
-        self._add("processor time of an idle node in a minute", self._processor_s(), "0.6 s more at most", idle)
+        self._idle()
         if self._count == COUNTS[-1]:
             time.sleep(max(0.0, left_at + AWAY_S - time.perf_counter()))
         self._heal(missed, f"after {(time.perf_counter() - left_at) / 60:.0f} minutes")
@@ -175,13 +174,17 @@ class _Measured:
             assert time.perf_counter() < end, "not every replica is looked at"
             time.sleep(1)  # `wait_until` would take a quarter of a core from the nodes
 
-    def _processor_s(self) -> float:
-        """Processor time of one node, over a while in which nobody asks anything."""
-        pids = [self._cluster.pid(node) for node in self._running()]
-        before, began = sum(map(_processor_ticks, pids)), time.perf_counter()
-        time.sleep(REST_S / 6 if self._bench.is_quick else REST_S)
-        took = time.perf_counter() - began
-        return (sum(map(_processor_ticks, pids)) - before) / _TICKS / len(pids) * 60 / took
+    def _idle(self) -> None:
+        """Processor time of a node while nobody asks anything; an empty cluster rests in the same minute, its third node away too."""
+        rest_s = REST_S / 6 if self._bench.is_quick else REST_S
+        with running_cluster(self._bench.work / f"empty-{self._count}") as empty:
+            empty.stop(3)
+            time.sleep(rest_s / 2)
+            pids = [[cluster.pid(node) for node in STAYING] for cluster in (self._cluster, empty)]
+            before = [_processor_s(some) for some in pids]
+            time.sleep(rest_s)
+            ours, other = ((_processor_s(some) - was) * 60 / rest_s for some, was in zip(pids, before, strict=True))
+        self._add("processor time of an idle node in a minute", ours, "0.6 s more at most", Series("empty", [other]))
 
     def _seconds(self, *command: str) -> float:
         return _timed(lambda: self._cluster.meshnode(*command, run=run_program))
@@ -218,9 +221,10 @@ def _has_looked(node: Path) -> bool:
     return "replicas_looked_at" in log or '"others"' not in log
 
 
-def _processor_ticks(pid: int) -> int:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return int(fields[11]) + int(fields[12])
+def _processor_s(pids: list[int]) -> float:
+    """Of one of these processes on average, with its children that have ended."""
+    fields = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids]
+    return sum(int(ticks) for one in fields for ticks in one[11:15]) / _TICKS / len(pids)
 
 
 def _resident_mb(pid: int) -> int:
