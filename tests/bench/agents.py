@@ -6,19 +6,17 @@ The packs are made before the time runs, and sent over connections that stay ope
 from __future__ import annotations
 
 import http.client
-import os
 import statistics
 import threading
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from pathlib import Path
 from random import Random
 from typing import Final
 
 from tests.bench.clients import seconds_of_git
-from tests.bench.measure import Row, Series, interleave
+from tests.bench.measure import Row, Series, interleave, processor_s
 from tests.bench.run import Bench
 from tests.chaos.packs import GitObject, make_commit, make_file, make_pack, make_tree
 from tests.e2e.cluster import git
@@ -29,7 +27,6 @@ DIRECTORIES: Final = 10
 FILES: Final = 10
 CHANGED_MAX: Final = 10
 TYPE: Final = {"Content-Type": "application/x-git-receive-pack-request"}
-_TICKS: Final = os.sysconf("SC_CLK_TCK")
 
 
 def measure(bench: Bench) -> None:
@@ -88,16 +85,17 @@ def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool
     loads = {way: _Load(bench, f"agents/{writers}{'-own' * has_own}", writers, has_own=has_own) for way in ports}
     for way, load in loads.items():
         load.create(way == "http-backend", ports[way])
+    pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
     spent: list[float] = []
 
     def run(way: str, _: int) -> float:
         load = loads[way]
         load.prepare(pushes if not bench.is_quick else 2)
-        before = _processor_s(bench)
+        before = processor_s(pids)
         seconds = load.run(ports[way])
         if way != "http-backend":
             assert not load.failures, load.failures[0]
-            spent.append((_processor_s(bench) - before) / load.sent)
+            spent.append((processor_s(pids) - before) / load.sent)
         return seconds
 
     ours, other = interleave({way: partial(run, way) for way in ports}, rounds=bench.rounds(4))
@@ -237,12 +235,3 @@ def _file(chance: Random) -> GitObject:
     """Text that deflates to about a half."""
     words = (f"{chance.getrandbits(20):05x}" for _ in range(FILE_BYTES // 6))
     return make_file(" ".join(words).encode())
-
-
-def _processor_s(bench: Bench) -> float:
-    """Processor time of all nodes, with the processes that they have waited for."""
-    spent = 0
-    for node in bench.cluster.numbers:
-        fields = Path(f"/proc/{bench.cluster.pid(node)}/stat").read_text().rpartition(")")[2].split()
-        spent += sum(map(int, fields[11:15]))
-    return spent / _TICKS

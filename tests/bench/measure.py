@@ -7,9 +7,11 @@ neither is the git that is run all day.
 
 from __future__ import annotations
 
+import os
 import statistics
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 
@@ -92,6 +94,12 @@ def interleave(ways: Mapping[str, Callable[[int], float]], *, rounds: int, in_a_
         for name, run in order if number % 2 == 0 else reversed(order):
             seconds[name].extend(run(number * in_a_row + repetition) for repetition in range(in_a_row))
     return [Series(name, values) for name, values in seconds.items()]
+
+
+def processor_s(pids: Iterable[int]) -> float:
+    """Processor time of these processes together, with the children that they have waited for. Source: proc_pid_stat(5)."""
+    fields = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids]
+    return sum(int(ticks) for one in fields for ticks in one[11:15]) / os.sysconf("SC_CLK_TCK")
 
 
 def _format(seconds: float) -> str:

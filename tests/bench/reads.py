@@ -10,21 +10,19 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import re
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
-from pathlib import Path
 from statistics import quantiles
 from typing import Any, Final
 
 import aiohttp
 from redis.asyncio import Redis
 
-from tests.bench.measure import Row, Series
+from tests.bench.measure import Row, Series, processor_s
 from tests.bench.processor_limits import limited
 from tests.bench.run import Bench
 from tests.bench.users import USERS, WRITES, Users, make_repositories
@@ -41,7 +39,6 @@ FLOOR_EVERY_S: Final = 0.05
 CATALOG_READS: Final = re.compile(r'^meshnode_catalog_duration_seconds_count\{operation="get",.*\} (\S+)', re.MULTILINE)
 FOLLOWED_S: Final = 60
 """Until positions are believed, after a start or after trouble; it takes some ten seconds."""
-_TICKS: Final = os.sysconf("SC_CLK_TCK")
 
 
 @dataclass(eq=False)
@@ -139,11 +136,7 @@ class Way:
         cluster = self.users.cluster
         pids = [cluster.pid(node) for node in cluster.numbers]
         pids += [server.process.pid for server in self.servers if server.process is not None]
-        spent = 0
-        for pid in pids:
-            fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-            spent += sum(map(int, fields[11:15]))
-        return spent / _TICKS
+        return processor_s(pids)
 
 
 class AccessLines:

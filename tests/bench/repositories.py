@@ -17,7 +17,7 @@ from meshnode.v1 import ref_pb2, repository_pb2
 from tests.bench.client import BenchClient
 from tests.bench.forks import fork, push_parents
 from tests.bench.many import fill
-from tests.bench.measure import Row, Series, interleave
+from tests.bench.measure import Row, Series, interleave, processor_s
 from tests.bench.pushes import MANY_REFS, TINY
 from tests.bench.removal import STAYING, TURN_S, Removal, rejoined, tails
 from tests.bench.run import Bench
@@ -40,7 +40,6 @@ CREATES: Final = 200
 IN_FLIGHT: Final = 16
 TURNS: Final = 8
 """Times that users come during the largest removal."""
-_TICKS: Final = os.sysconf("SC_CLK_TCK")
 TEMPLATE: Final = "many/template"
 
 
@@ -181,9 +180,10 @@ class _Measured:
             empty.stop(3)
             time.sleep(rest_s / 2)
             pids = [[cluster.pid(node) for node in STAYING] for cluster in (self._cluster, empty)]
-            before = [_processor_s(some) for some in pids]
+            before = [processor_s(some) for some in pids]
             time.sleep(rest_s)
-            ours, other = ((_processor_s(some) - was) * 60 / rest_s for some, was in zip(pids, before, strict=True))
+            spent = [processor_s(some) - was for some, was in zip(pids, before, strict=True)]
+        ours, other = (seconds / len(STAYING) * 60 / rest_s for seconds in spent)
         self._add("processor time of an idle node in a minute", ours, "0.6 s more at most", Series("empty", [other]))
 
     def _seconds(self, *command: str) -> float:
@@ -219,12 +219,6 @@ def _timed(work: Callable[[], object]) -> float:
 def _has_looked(node: Path) -> bool:
     log = (node / "node.log").read_text().rpartition('"recovered"')[2]
     return "replicas_looked_at" in log or '"others"' not in log
-
-
-def _processor_s(pids: list[int]) -> float:
-    """Of one of these processes on average, with its children that have ended."""
-    fields = [Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids]
-    return sum(int(ticks) for one in fields for ticks in one[11:15]) / _TICKS / len(pids)
 
 
 def _resident_mb(pid: int) -> int:
