@@ -143,7 +143,7 @@ def list_loose(git_dir: Path) -> tuple[list[RefName], list[str]]:
 
 
 def has_loose(git_dir: Path, count: int) -> bool:
-    """Whether at least so many references are loose; it needs no lock, and looks no further."""
+    """Whether at least so many references are loose; it needs no lock."""
     return sum(1 for _ in islice(_loose_names(git_dir, "refs"), count)) == count
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import threading
 
 import pytest
 
@@ -82,6 +83,29 @@ async def test_a_write_waits_for_one_step_of_very_many(git_disk):
     await stores.store.apply(writes.publish(round_))
     assert not packing.done()
     assert await packing >= LOOSE_PER_STEP + FEW_EDITS_MAX + FEW
+    await check(git_disk, stores, writes)
+
+
+async def test_a_caller_that_is_gone_lets_no_write_in_before_its_step_has_ended(git_disk):
+    loop, begun, may_go_on = asyncio.get_running_loop(), asyncio.Event(), threading.Event()
+
+    def hold(change):
+        if change.kind == "unlink" and change.path == git_disk.repository(KEY) / MAIN:
+            loop.call_soon_threadsafe(begun.set)
+            assert may_go_on.wait(60)
+
+    stores = git_disk.open()
+    writes = await parent_of(git_disk, stores, 0)
+    with observed(hold):
+        packing = asyncio.ensure_future(stores.upkeep.pack_references(KEY, is_asked=True))
+        await asyncio.wait_for(begun.wait(), 60)
+        packing.cancel()
+        await asyncio.sleep(0)
+        is_let_go = packing.done()
+        may_go_on.set()
+        await write(stores, writes, writes.update({MAIN: git_disk.objects.third}))
+    assert not is_let_go, "the step would remove the file of that write"
+    assert packing.cancelled()
     await check(git_disk, stores, writes)
 
 
