@@ -105,6 +105,7 @@ class RecordSummary(NamedTuple):
 
     repository: RepositoryId
     partition: PartitionId
+    home: PartitionId
     round_id: RoundId | None
     inconsistent: frozenset[NodeId]
     state: RepositoryState
@@ -304,6 +305,7 @@ def _summary(fields: Fields) -> RecordSummary:
     return RecordSummary(
         repository,
         parse_partition_id(fields.number("partition")),
+        _home(fields),
         fields.optional("round_id", parse_round_id),
         frozenset(fields.all_parsed("inconsistent", parse_node_id)),
         state,
@@ -311,12 +313,16 @@ def _summary(fields: Fields) -> RecordSummary:
     )
 
 
+def _home(fields: Fields) -> PartitionId:
+    return parse_partition_id(fields.number("home" if fields.has("home") else "partition"))
+
+
 def _record(fields: Fields) -> Record:
     return Record(
         repository=fields.parsed("repository", parse_repository_id),
         name=fields.parsed("name", parse_repository_name),
         partition=parse_partition_id(fields.number("partition")),
-        home=parse_partition_id(fields.number("home" if fields.has("home") else "partition")),
+        home=_home(fields),
         generation=Generation(fields.number("generation")),
         round_id=fields.optional("round_id", parse_round_id),
         refs_digest=fields.parsed("refs_digest", parse_refs_digest),

@@ -128,7 +128,7 @@ class RepositoryIndex:
         residents = partitions.get(record.partition) or partitions.setdefault(record.partition, Residents())
         is_new = repository not in residents.ids
         known: Mapping[NodeId, int] = {}
-        if is_new and not is_first:  # it may have moved here, with its family
+        if is_new and not is_first and record.partition != record.home:  # it may have moved here; no family moves back
             for others in partitions.values():
                 if others is not residents and repository in others.ids:
                     known = others.listed.get(repository, {})

@@ -73,6 +73,17 @@ def test_a_repository_that_moves_with_its_family_is_in_one_partition() -> None:
     assert index.partition_of(REPOSITORY, PARTITION) == OTHER
 
 
+def test_a_new_repository_is_not_looked_for_in_other_partitions() -> None:
+    class Untouchable(set):
+        def __contains__(self, _) -> bool:
+            raise AssertionError("every create would cost every node by the number of partitions")
+
+    index, _ = an_index(a_record(repository=RepositoryId("b" * 32), partition=OTHER, home=OTHER))
+    index.partitions()[OTHER].ids = Untouchable()
+    take(index, a_record())
+    assert index.partitions()[PARTITION].ids == {NAME}
+
+
 def test_what_is_deleted_is_gone() -> None:
     index, _ = an_index(a_record(inconsistent=frozenset({N3})))
     take(index, a_record(state=RepositoryState.DELETED))
