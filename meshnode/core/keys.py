@@ -169,6 +169,9 @@ def usage_key(node: NodeId) -> str:
     return USAGE + node
 
 
+_ENCODER: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
+
+
 def encode_json(raw: dict[str, Any]) -> bytes:
     """A catalog value."""
-    return json.dumps(raw, ensure_ascii=False, separators=(",", ":")).encode()
+    return _ENCODER.encode(raw).encode()

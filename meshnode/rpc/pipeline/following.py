@@ -125,9 +125,9 @@ def _seen_in(answer: Answer, method: Method) -> Seen | None:
 def _names_in(request: Any) -> list[RepositoryName]:
     """The names that a write may give or take away, beside the one it is routed by."""
     found = []
-    for field in ("name", "new_name"):
+    for text in filter(None, (getattr(request, field, "") for field in ("name", "new_name"))):
         try:
-            found.append(parse_repository_name(getattr(request, field, "")))
+            found.append(parse_repository_name(text))
         except InvalidRequest:
             continue  # the write itself says what is wrong with it
     return found
