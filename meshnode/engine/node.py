@@ -404,6 +404,7 @@ class NodeEngine:
             replicas=self.replicas,
             activity=self.activity,
             age=self.age,
+            pace=self._pace,
             settings=rebalance,
         )
         self.usage = UsageReporter(

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from dataclasses import replace
+from itertools import pairwise
 from typing import Self
 
 import pytest
@@ -12,6 +14,7 @@ from meshnode.base.ids import NodeId, PartitionId
 from meshnode.catalog.memory import CatalogCall
 from meshnode.config import RebalanceSettings
 from meshnode.core import keys
+from meshnode.engine.replica.pace import REST_FACTOR
 from tests.sim.memory_cluster import MemoryCluster
 from tests.sim.moves import create_in, order
 from tests.sim.virtual_time import run_virtual
@@ -19,7 +22,7 @@ from tests.sim.virtual_time import run_virtual
 PARTITION = PartitionId(1)
 COUNT = 60
 N4 = NodeId("n4")
-SNAPSHOT_MS = 20
+SNAPSHOT_MS = DROP_MS = 20
 
 
 class Move:
@@ -84,6 +87,35 @@ def test_a_move_takes_from_all_replicas_and_gives_way_to_users_of_any(used: str 
         assert (move.asked[-1][1] - move.asked[-41][1]) / 40 == pytest.approx(gap_ms, abs=2)
 
     run_virtual(story())
+
+
+@pytest.mark.parametrize(("has_users", "percent", "rests"), [(True, 10, 1), (False, 10, 0), (True, 100, 0)])
+def test_a_node_that_has_left_a_partition_drops_its_copies_with_rests_for_its_users(has_users, percent, rests) -> None:
+    async def story() -> list[int]:
+        async with Move(share_percent=percent, drop_after_ms=1_000) as move:
+            clock, engine, begun_ms = move.cluster.clock, move.cluster.engine("n3"), []
+            disk = engine.replicas.disk
+
+            class SlowStore:
+                def __getattr__(self, name: str) -> object:
+                    return getattr(disk.store, name)
+
+                async def drop(self, key):
+                    begun_ms.append(clock.monotonic_ms())
+                    await clock.sleep(DROP_MS)
+                    if has_users:
+                        engine.activity.note_read()
+                    return await disk.store.drop(key)
+
+            engine.replicas.disk = replace(disk, store=SlowStore())
+            await move.begin()
+            async with asyncio.timeout(120):
+                while await disk.store.list_replicas():
+                    await clock.sleep(100)
+            return begun_ms
+
+    gaps_ms = [later - first for first, later in pairwise(run_virtual(story()))]
+    assert gaps_ms == [DROP_MS * (1 + rests * REST_FACTOR)] * (COUNT - 1)
 
 
 @pytest.mark.parametrize("is_paused", [False, True])

@@ -31,6 +31,7 @@ from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.records import RecordAt, Records
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.catalog_age import CatalogAge
+from meshnode.engine.replica.pace import FillPace
 from meshnode.engine.replica.replicas import Replicas
 from meshnode.ports import Compare, Put
 
@@ -47,6 +48,7 @@ class Departure:
     replicas: Replicas
     activity: NodeActivity
     age: CatalogAge
+    pace: FillPace
     settings: RebalanceSettings
     _out_since_ms: dict[PartitionId, int] = field(default_factory=dict)
     _seen: int = field(default=-1, init=False)
@@ -120,6 +122,7 @@ class Departure:
             return False
         if quiet_since_ms and self.site.clock.monotonic_ms() - quiet_since_ms < self.settings.drop_after_ms:
             return False
+        since_ms = self.site.clock.monotonic_ms()
         await self.replicas.ready(key)
         async with self.replicas.locks.hold(key):
             try:
@@ -140,6 +143,7 @@ class Departure:
             self.activity.note_gone(key)
             self.replicas.readers.forget(key)
             log.info("copy_dropped", extra={"repository": key.repository, "partition": at.partition.partition})
+            await self.pace.give_way(key, since_ms=since_ms)
         elif at.partition.partition != key.home:
             await self._hear_of_forks(key, kept.get(key.home, []))
         return is_gone

@@ -18,13 +18,12 @@ from meshnode.base.ids import PartitionId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.moves import is_counted_on_soon
 from meshnode.core.round import ReplicaKey
-from meshnode.engine.ground.intervals import rest
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.partition_records import PartitionRecords
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
-from meshnode.engine.replica.first_use import REST_FACTOR, RETRY_MS, FirstUse
-from meshnode.engine.replica.pace import GAP_MAX_MS, FillPace
+from meshnode.engine.replica.first_use import RETRY_MS, FirstUse
+from meshnode.engine.replica.pace import FillPace
 from meshnode.ports import ReplicaStore
 
 log = logging.getLogger("meshnode.engine")
@@ -95,7 +94,5 @@ class LooksForMoves:
         except MeshError as error:
             log.info("first_look_postponed", extra={"repository": key.repository, "error": str(error)})
             return False
-        partition = self.membership.partitions().get(self.records.partition_of(key))
-        if partition is not None and self.pace.gives_way(partition):
-            await rest(self.site.clock, REST_FACTOR, since_ms=since_ms, most_ms=GAP_MAX_MS)
+        await self.pace.give_way(key, since_ms=since_ms)
         return True

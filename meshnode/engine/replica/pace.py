@@ -2,6 +2,7 @@
 
     nobody is served ---------------------------> as many as the rates allow
     this node or a source has just served users --> one begins only so long after the last that fills take their share of the time
+    looks and drops that a move needs ----------> rest while fills would give way
 
 Repair of a replica that it has is never held back: there a quorum may be at stake. With a read replica none is. Nor does a move give
 way to users while a replica of its partition is away, since it brings back a copy that is missing.
@@ -18,7 +19,7 @@ from meshnode.config import RebalanceSettings
 from meshnode.core.partition import Partition
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
-from meshnode.engine.ground.intervals import LOOK_MS
+from meshnode.engine.ground.intervals import LOOK_MS, rest
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
@@ -27,6 +28,8 @@ from meshnode.ports import Clock
 GAP_MAX_MS: Final = 250
 """Longest time between two beginnings for the sake of users: a move ends however busy they are, and large replicas, whose time goes
 into bytes, come side by side as ever."""
+REST_FACTOR: Final = 4
+"""What else a move needs of a node that serves users takes a fifth of the time."""
 HEARD_MS: Final = 3_000
 """How long a source's word holds that it serves users: until it has most likely been asked again."""
 
@@ -82,7 +85,13 @@ class FillPace:
         """Note that a node that this one fetches from has just served users."""
         self._heard_until_ms = self._clock.monotonic_ms() + HEARD_MS
 
-    def gives_way(self, partition: Partition) -> bool:
+    async def give_way(self, key: ReplicaKey, *, since_ms: int) -> None:
+        """Rest after a look at a replica, or its drop, that began at `since_ms`, where the fills of its move would give way."""
+        partition = self._membership.partitions().get(self._records.partition_of(key))
+        if partition is not None and self._gives_way(partition):
+            await rest(self._clock, REST_FACTOR, since_ms=since_ms, most_ms=GAP_MAX_MS)
+
+    def _gives_way(self, partition: Partition) -> bool:
         """Whether what this node does for the move of a partition is to leave time to users now."""
         has_users = self._activity.serves_users() or self._clock.monotonic_ms() < self._heard_until_ms
         is_whole = self._membership.online().keys() >= set(partition.replicas)
@@ -90,7 +99,7 @@ class FillPace:
 
     def _gap_ms(self, partition: Partition) -> int:
         """Least time from one beginning to the next, for the sake of users."""
-        return min(GAP_MAX_MS, self._took_ms * 100 // self._settings.share_percent) if self.gives_way(partition) else 0
+        return min(GAP_MAX_MS, self._took_ms * 100 // self._settings.share_percent) if self._gives_way(partition) else 0
 
     def _filled_in(self, key: ReplicaKey) -> Partition | None:
         """The replica's partition, where this node is being filled in it."""

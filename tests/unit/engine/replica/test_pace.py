@@ -12,9 +12,8 @@ from meshnode.base.ids import NodeId
 from meshnode.config import RebalanceSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import SERVING_MS, NodeActivity
-from meshnode.engine.replica.first_use import REST_FACTOR
 from meshnode.engine.replica.looks_for_moves import LooksForMoves
-from meshnode.engine.replica.pace import GAP_MAX_MS, HEARD_MS, FillPace
+from meshnode.engine.replica.pace import GAP_MAX_MS, HEARD_MS, REST_FACTOR, FillPace
 from tests.sim.virtual_time import VirtualClock, run_virtual
 from tests.unit.core.builders import N1, N2, N3, N4, PARTITION, REPOSITORY, a_partition
 from tests.unit.engine.sites import a_site
