@@ -40,8 +40,8 @@ log = logging.getLogger("meshnode.engine")
 LOOKS_AT_ONCE: Final = 8
 CATALOG_PAUSE_MS: Final = 500
 PAGE: Final = 500
-FIRST_MAX: Final = 200
-"""Replicas that are looked at before the node serves, a second's work; after a busy time or a long absence the others follow next."""
+FIRST_MAX: Final = 50
+"""Replicas that are looked at before the node serves, half a second's work on a cold disk; after a busy time or a long absence the others follow next."""
 
 T = TypeVar("T")
 
