@@ -52,7 +52,7 @@ async def replace_replica(replicas: ReplicaFiles, state: ReplicaState, filling: 
     if state.is_deleted:
         refs = {}
         await on_disk(write_tombstone, replicas.layout, state)
-        if await _removed(replicas, key):
+        if await remove_deleted(replicas, key):
             return
     elif await on_disk(digest_of, refs) != state.refs_digest:
         raise Corrupt("references of the sync do not have its digest", repository=key.repository)
@@ -74,15 +74,6 @@ async def replace_replica(replicas: ReplicaFiles, state: ReplicaState, filling: 
     replicas.remember(replace(state, prepared=kept))
     if quarantine is not None:
         await drop_quarantine(replicas, key, quarantine)
-
-
-async def _removed(replicas: ReplicaFiles, key: ReplicaKey) -> bool:
-    """Remove a replica that is to be a tombstone; False where forks need its objects."""
-    async with replicas.lock(key.home):
-        removed = await on_disk(remove_deleted, replicas, key)
-    for one in removed:
-        replicas.forget(one)
-    return key in removed
 
 
 def _begin(replicas: ReplicaFiles, state: ReplicaState, *, is_new: bool) -> None:

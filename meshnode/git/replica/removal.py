@@ -13,7 +13,7 @@ from typing import Final
 from meshnode.base.ids import parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import remove_tree, sync_directory
+from meshnode.git.disk.files import on_disk, remove_tree, sync_directory
 from meshnode.git.disk.layout import Layout, alternates_of
 from meshnode.git.disk.names import find_names
 from meshnode.git.replica.absent import lone_packs
@@ -48,25 +48,33 @@ def remove_replica(layout: Layout, key: ReplicaKey) -> None:
     empty_trash(layout)
 
 
-def remove_deleted(replicas: ReplicaFiles, key: ReplicaKey) -> list[ReplicaKey]:
-    """Remove a deleted replica that no fork needs, then each deleted parent that only it still needed.
+async def remove_deleted(replicas: ReplicaFiles, key: ReplicaKey) -> list[ReplicaKey]:
+    """Remove a deleted replica that no fork needs, then each deleted parent that only it still needed, under that one's lock.
 
-    The caller holds the partition's lock. Returns what was removed, nothing where a fork needs `key`.
+    The caller holds the lock of `key`. Returns what was removed, nothing where a fork needs `key`.
     """
-    layout = replicas.layout
     removed: list[ReplicaKey] = []
-    waiting = [key]
-    while waiting:
-        one = waiting.pop()
-        if layout.has_dependents(one):
-            continue
-        parents = _parents(layout, one)
-        remove_replica(layout, one)
-        removed.append(one)
-        for parent in parents:
-            state = replicas.read_files(parent)
-            if state is not None and state.is_deleted:
-                waiting.append(parent)
+    parents: list[ReplicaKey] = []
+
+    async def remove_unless_needed(one: ReplicaKey) -> None:
+        async with replicas.lock(one.home):
+            if await on_disk(replicas.layout.has_dependents, one):
+                return
+            parents.extend(await on_disk(_parents, replicas.layout, one))
+            try:
+                await on_disk(remove_replica, replicas.layout, one)
+            finally:
+                replicas.forget(one)
+            removed.append(one)
+
+    await remove_unless_needed(key)
+    while parents:
+        parent = parents.pop()
+        if parent not in removed:
+            async with replicas.lock(parent):
+                state = await replicas.load_locked(parent)
+                if state is not None and state.is_deleted:
+                    await remove_unless_needed(parent)
     return removed
 
 

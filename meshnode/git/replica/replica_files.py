@@ -104,7 +104,7 @@ class ReplicaFiles:
                 await asyncio.sleep(STEP_PAUSE_S)
 
     def lock(self, of: ReplicaKey | PartitionId) -> asyncio.Lock:
-        """The lock of a replica's files, or of a partition's alternates: taken last, no other lock is taken under it."""
+        """The lock of a replica's files, or of a partition's alternates. In this order: a fork's, a parent's, the partition's."""
         return self._locks.setdefault(of, asyncio.Lock())
 
     def new_quarantine(self, key: ReplicaKey, round_id: RoundId) -> tuple[Path, Path | None]:
@@ -341,8 +341,6 @@ class ReplicaFiles:
                 drop_record(journal, record.round.round_id)
             else:
                 rounds.append(record.round)
-        if not (self.layout.mesh(key) / "state.json").exists():
-            return None  # a deleted parent goes with its last fork, under that one's lock: what was read is half of it
         return replace(state, prepared=in_journal_order(rounds))
 
     def open_directories(self) -> None:

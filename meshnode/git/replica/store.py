@@ -297,10 +297,8 @@ class GitReplicaStore:
     async def _delete(self, state: ReplicaState, round_: Round) -> ReplicaState:
         key = round_.key
         await on_disk(write_tombstone, self._layout, state_after(state, round_))
-        async with self._replicas.lock(key.home):
-            removed = await on_disk(remove_deleted, self._replicas, key)
-        self._note_removed(removed)
-        if removed:
+        if removed := await remove_deleted(self._replicas, key):
+            self._tidied.difference_update(removed)
             self._step(APPLY_REMOVED)
             return state_of_deleted(round_)
         await on_disk(remove_all_refs, self._layout.repository(key))
@@ -368,7 +366,8 @@ class GitReplicaStore:
             if await self._replicas.has_dependents(key):
                 return False
             await on_disk(remove_replica, self._layout, key)
-            self._note_removed([key])
+            self._replicas.forget(key)
+            self._tidied.discard(key)
             return True
 
     async def _mend(self, key: ReplicaKey) -> list[str]:
@@ -390,14 +389,7 @@ class GitReplicaStore:
                 await mend_replica(self._replicas, state)
             await on_disk(self._sweep, key, self._replicas.places_in_use(key), has_journal=state is not None)
             if state is not None and state.is_deleted:
-                async with self._replicas.lock(key.home):
-                    removed = await on_disk(remove_deleted, self._replicas, key)
-                self._note_removed(removed)
-
-    def _note_removed(self, keys: Collection[ReplicaKey]) -> None:
-        for key in keys:
-            self._replicas.forget(key)
-        self._tidied.difference_update(keys)
+                self._tidied.difference_update(await remove_deleted(self._replicas, key))
 
     def _sweep(self, key: ReplicaKey, in_use: Collection[Path], *, has_journal: bool) -> None:
         if has_journal:

@@ -17,7 +17,7 @@ import pytest
 
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
 from meshnode.base.ids import HEAD, Generation, PartitionId, RefName, RefValue, RepositoryId, symbolic
-from meshnode.config import PushSettings, ReplicationSettings
+from meshnode.config import PushSettings
 from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, WriteKind
 from meshnode.git.disk import durable
@@ -26,9 +26,8 @@ from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import Completed, GitCommands
 from meshnode.git.process.running import GitProcess
-from meshnode.git.replica.history import History
 from meshnode.git.replica.removal import empty_trash, remove_replica
-from meshnode.git.replica.replica_files import ReplicaFiles
+from meshnode.git.replica.state import state_of_deleted
 from meshnode.git.replica.stores import APPLY_STEPS, PREPARE_STEPS
 from tests.contract.replica_fixtures import (
     FORK,
@@ -434,21 +433,34 @@ class CountingCommands(GitCommands):
         )
 
 
-class Leaving(ReplicaFiles):
-    """A data directory where a replica goes to the trash between its state and its history are read."""
-
-    def history(self, key: ReplicaKey) -> History:
-        repository = self.layout.repository(key)
-        if repository.exists():
-            repository.rename(self.layout.trash / key.repository)
-        return super().history(key)
-
-
-async def test_a_replica_that_goes_while_it_is_read_is_gone_and_not_half_of_itself(git_disk: GitTestDisk) -> None:
+@pytest.mark.parametrize("way", ["round", "repair"])
+async def test_deleted_parents_go_with_their_last_fork_each_under_its_own_lock(git_disk: GitTestDisk, way: str) -> None:
+    """A start mended a parent while its fork took it away: the node called it unusable, or made its directory again."""
     stores = git_disk.open()
-    await created(stores)
-    leaving = Leaving(git_disk.data, git_disk.commands, ReplicationSettings(), lambda _: None)
-    assert leaving.read_files(KEY) is None
+    family = [await created(stores), Writes(FORK), Writes(ReplicaKey(KEY.home, RepositoryId("c" * 32)))]
+    for parent, fork in itertools.pairwise(family):
+        await write(stores, fork, fork.inherit(parent))
+        await write(stores, parent, parent.draft(WriteKind.DELETE))
+    last = family[-1].draft(WriteKind.DELETE)
+    gone: list[tuple[str, bool]] = []
+
+    @contextmanager
+    def watched(change: Change) -> Iterator[None]:
+        if change.kind == "rename" and change.target.parent == stores.replicas.layout.trash:
+            key = ReplicaKey(KEY.home, RepositoryId(change.path.name))
+            gone.append((key.repository[0], stores.replicas.lock(key).locked()))
+        yield
+
+    durable.observe(watched)
+    try:
+        if way == "round":
+            await write(stores, family[-1], last)
+        else:
+            await stores.store.replace(state_of_deleted(last), {}, None)
+    finally:
+        durable.observe(None)
+    assert gone == [("c", True), ("b", True), ("a", True)]
+    assert [await stores.store.load(one.key) for one in family] == [None] * 3
 
 
 async def test_a_replica_goes_though_the_trash_is_emptied_at_that_moment(git_disk: GitTestDisk) -> None:
