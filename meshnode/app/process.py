@@ -20,6 +20,7 @@ from typing import Any, Final
 import uvloop
 
 from meshnode import __version__
+from meshnode.app.huge_pages import use_huge_pages
 from meshnode.app.identity import wait_for_identity
 from meshnode.app.node import RunningNode
 from meshnode.app.notify import READY, STOPPING, notify
@@ -50,6 +51,8 @@ GARBAGE_AFTER: Final = (20_000, 20, 10)
 older ones. At its 700 a listing of 8,000 entries sets off a dozen looks. Cycles are few: exceptions and their frames."""
 HEAP_BLOCK_BYTES: Final = 4 << 20
 """Larger than any message of a stream; each heap may keep twice as much that is free."""
+SETTLED_S: Final = 5.0
+"""When a node that has started moves into huge pages: until then it may have writes to catch up with."""
 
 
 def run_node(loaded: Loaded) -> int:
@@ -100,6 +103,14 @@ def keep_what_is_there() -> None:
     gc.freeze()
 
 
+async def _run_until(stopping: asyncio.Event) -> None:
+    try:
+        await asyncio.wait_for(stopping.wait(), SETTLED_S)
+    except TimeoutError:
+        await asyncio.to_thread(use_huge_pages)
+        await stopping.wait()
+
+
 def stop_signal() -> asyncio.Event:
     """An event that SIGTERM and SIGINT set; called inside the loop."""
     stopping = asyncio.Event()
@@ -142,7 +153,7 @@ async def serve(settings: LiveSettings, commit: str) -> int:
                 },
             )
             notify(READY)
-        await stopping.wait()
+        await _run_until(stopping)
         log.info("node_stopping", extra={"node": identity.node})
         notify(STOPPING)
         await node.drain()
