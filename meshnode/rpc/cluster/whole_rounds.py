@@ -4,6 +4,7 @@
                                                   is_slow -> the round again, alone -> joins the same task -> its vote
 
 A vote is slow only beside those that came with it: were all of them called slow on a busy node, each would cost it another call.
+What the same call says is published is applied behind the votes: writers wait for those, and both want the same disk thread.
 A task goes on when nobody waits for it any more: what it decides is settled by the record, like any vote.
 """
 
@@ -50,8 +51,16 @@ class WholeRoundVotes:
         """What becomes of each round of a request. Raises InvalidRequest where it has too many."""
         if len(request.rounds) > ROUNDS_MAX or len(request.published) > PUBLISHED_MAX:
             raise InvalidRequest("too much for one call", rounds_max=ROUNDS_MAX, published_max=PUBLISHED_MAX)
-        for one in request.published:
-            self._replication.begin_commit(key_of(one.key), parse_round_id(one.round_id), generation_of(one.generation))
+        published = [
+            (key_of(one.key), parse_round_id(one.round_id), generation_of(one.generation)) for one in request.published
+        ]
+        try:
+            return await self._vote(request, call)
+        finally:
+            for key, round_id, generation in published:
+                self._replication.begin_commit(key, round_id, generation)
+
+    async def _vote(self, request: pb.PrepareWholeRequest, call: Call) -> pb.PrepareWholeResponse:
         votes = [self._begin(message, call) for message in request.rounds]
         running = {vote for vote in votes if isinstance(vote, asyncio.Task)}
         if running and request.alone:

@@ -11,6 +11,7 @@ from meshnode.peer.grpc import GrpcPeers
 from meshnode.ports import StagePrepare
 from meshnode.rpc.cluster.whole_rounds import HALF_MS, RUNNING_BYTES_MAX, WholeRoundVotes
 from meshnode.v1 import replication_pb2 as pb
+from meshnode.wire.rounds import key_message
 from meshnode.wire.whole_rounds import ROUNDS_MAX, result_of, whole_message
 from tests.contract.test_peers import OPENING, _dial, _stages
 from tests.sim.virtual_time import run_virtual
@@ -54,6 +55,30 @@ async def test_a_round_that_fails_or_is_slow_leaves_the_others_their_votes():
     assert granted == last == replication.vote
     assert (defect.code, slow) == ("UNAVAILABLE", None)
     assert isinstance(refused, InvalidRequest)
+
+
+@pytest.mark.parametrize("is_caller_gone", [False, True])
+def test_what_is_published_is_applied_behind_the_votes_of_its_call(is_caller_gone):
+    applied = []
+
+    class Applying(FakeReplication):
+        def begin_commit(self, _key, round_id, _generation):
+            applied.append(round_id)
+
+    async def story():
+        replication, earlier = Applying(node=N2, gate=asyncio.Event()), some_round()
+        word = pb.CommitRequest(key=key_message(earlier.key), round_id=earlier.round_id, generation=earlier.generation)
+        request = pb.PrepareWholeRequest(rounds=[message("1")], published=[word])
+        answer = asyncio.create_task(WholeRoundVotes(replication).answer(request, Caller()))
+        await replication.begun.wait()
+        assert applied == []
+        if is_caller_gone:
+            answer.cancel()
+        replication.gate.set()
+        await asyncio.wait({answer})
+        assert applied == [earlier.round_id]
+
+    run_virtual(story())
 
 
 async def test_too_many_rounds_are_refused_before_any_is_looked_at():
