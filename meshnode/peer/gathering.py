@@ -2,7 +2,7 @@
 
     a round comes, and none have met of late    it goes
     rounds have met                             it begins a wait for company (`base/company.py`), or joins one
-    the wait is over, or they are enough        all of them go
+    the wait is over, or all writers are back   all of them go
 
 A signed call costs as much as two small rounds do. Where work queues for the processor, a round that waits for others loses less than
 all of them gain. What is said of a round holds for all nodes: else its last vote would come a wait after its quorum.
@@ -25,8 +25,10 @@ GATHER_MS_MAX: Final = 250
 MET_MS: Final = 500
 """How long after rounds have met the next one expects company: those that went together are answered together, and their writers come
 back together."""
-ENOUGH: Final = 8
-"""So many rounds end a wait: more would save little, and leave the other nodes idle meanwhile."""
+ENOUGH_MIN: Final = 2
+ENOUGH_MAX: Final = 16
+"""A wait ends with as many rounds as were under way at once since the last one began, within these: for more there may be no
+writers. Larger calls would save little, and leave the other nodes idle meanwhile."""
 
 
 class Gathering:
@@ -42,6 +44,8 @@ class Gathering:
         self._timer: asyncio.TimerHandle | None = None
         """Ends the wait that is running."""
         self._met_s = -math.inf
+        self._crowd = 0
+        self._enough = ENOUGH_MIN
 
     def enter(self, round_id: RoundId) -> bool:
         """Note that a round wants a node's vote, until `leave`; whether it is held."""
@@ -65,8 +69,10 @@ class Gathering:
             if not wait_ms:
                 return
             self._timer = loop.call_later(wait_ms / 1_000, self._end)
+            self._enough, self._crowd = min(max(self._crowd, ENOUGH_MIN), ENOUGH_MAX), 0
+        self._crowd = max(self._crowd, len(self._votes))
         self._held.add(round_id)
-        if len(self._held) == ENOUGH:
+        if len(self._held) == self._enough:
             self._timer.cancel()
             self._timer = loop.call_later(0, self._end)
 

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from meshnode.base.ids import NodeId
-from meshnode.peer.gathering import ENOUGH, GATHER_MS_MAX, MET_MS, Gathering
+from meshnode.peer.gathering import ENOUGH_MAX, GATHER_MS_MAX, MET_MS, Gathering
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
@@ -67,7 +67,7 @@ def test_a_round_that_is_alone_waits_for_nothing_however_busy_its_node_is():
 def test_a_busy_node_makes_few_calls_and_those_to_all_nodes_together():
     """Else the second vote would come so long after the first that its replica were left out."""
     calls, waits = write(16, 0.002)
-    assert max(calls.values()) < 16 * WRITES / (ENOUGH - 1)
+    assert max(calls.values()) < 16 * WRITES / (ENOUGH_MAX * 7 / 8)
     assert max(abs(one - other) for one, other in waits) < 0.04
 
 
@@ -112,16 +112,24 @@ def test_a_round_that_is_alone_expects_company_only_just_after_others_have_met(a
     run_virtual(story())
 
 
-def test_a_wait_ends_as_soon_as_enough_rounds_have_come():
+@pytest.mark.parametrize(("writers", "enough"), [(3, 3), (10, 10), (40, ENOUGH_MAX)])
+def test_a_wait_ends_as_soon_as_the_writers_of_the_last_one_are_back(writers, enough):
+    """With a fixed number, six writers sat out every wait, and were a third slower together than ten."""
+
     async def story():
         gathering = await crowded()
+        gathering.leave("first")
+        for number in range(writers):
+            gathering.enter(f"before {number}")
+        for number in range(writers):
+            gathering.leave(f"before {number}")
+        await asyncio.sleep(GATHER_MS_MAX / 1_000 + 0.01)
         ended = []
         gathering._on_end = lambda: ended.append(True)
-        for number in range(ENOUGH - 1):  # one was held before
-            await asyncio.sleep(0.001)
+        for number in range(enough):
             assert not ended
-            assert gathering.enter(f"more {number}")
-        await asyncio.sleep(0.001)
+            assert gathering.enter(f"back {number}")
+            await asyncio.sleep(0.001)
         assert ended == [True]
 
     run_virtual(story())
