@@ -30,6 +30,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk, remove_tree
+from meshnode.git.replica.delta_search import DeltaSearch
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
 from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.journal import HASH_BYTES, read_journal
@@ -43,12 +44,6 @@ log = logging.getLogger("meshnode.git")
 
 COMBINE_MS: Final = 3_600_000
 GRAPH_MS: Final = 600_000
-DELTA_OBJECTS_MIN: Final = 500
-"""Objects of a combination from which on git looks for new deltas: with fewer that takes four fifths of the time, and what is written
-is soon combined again.
-"""
-DELTA_WINDOW: Final = 4
-"""Objects that each one is tried against. Git's own ten take up to twice as long, for packs of source code that are 1 % smaller."""
 BITMAP_OBJECTS_MIN: Final = 10_000
 """Fewer are walked in a twentieth of a second."""
 NICENESS: Final = 10
@@ -75,6 +70,7 @@ class GitUpkeep:
         self._places: set[Path] = set()
         """Where combinations are being made."""
         self._count = 0
+        self._search = DeltaSearch()
 
     async def packs(self, key: ReplicaKey) -> list[PackFacts]:
         """The replica's own packs."""
@@ -90,7 +86,7 @@ class GitUpkeep:
         git_dir = self._replicas.layout.repository(key)
         directory = git_dir / "objects" / "pack"
         names = {pack.name for pack in packs if pack.objects}
-        has_deltas = sum(pack.objects for pack in packs) >= DELTA_OBJECTS_MIN
+        window = self._search.window(key, packs)
         async with self._replicas.lock(key):
             await on_disk(end_exchanges, git_dir, self._places)
         before = await on_disk(_list_packs, directory)
@@ -104,8 +100,9 @@ class GitUpkeep:
             is_all = names == {pack.name for pack in before} and state.fork_parent is None
             made = ""
             if is_all and sum(pack.objects for pack in packs) >= BITMAP_OBJECTS_MIN:
-                made = await self._pack_with_bitmap(key, place, is_urgent=is_urgent)
-            made = made or await self._pack(key, place, sorted(names), has_deltas=has_deltas, is_urgent=is_urgent)
+                made = await self._pack_with_bitmap(key, place, window, is_urgent=is_urgent)
+            made = made or await self._pack(key, place, sorted(names), window, is_urgent=is_urgent)
+            self._search.note(key, packs, await on_disk(os.path.getsize, place / f"{made}.pack"))
             old = await self._put_in_place(key, place, made, sorted(names - {made}), state.object_format)
         finally:
             self._places.discard(place)
@@ -151,13 +148,13 @@ class GitUpkeep:
             packed += step
         return packed
 
-    async def _pack_with_bitmap(self, key: ReplicaKey, place: Path, *, is_urgent: bool) -> str:
+    async def _pack_with_bitmap(self, key: ReplicaKey, place: Path, window: int, *, is_urgent: bool) -> str:
         """Every object that the replica has now; "" where its references are not settled, or lead to what git cannot read.
 
         Git writes a bitmap only where it walks from all references itself.
         """
         args = ["pack-objects", "--all", "--keep-unreachable", "--write-bitmap-index", "--delta-base-offset"]
-        args += [f"--window={DELTA_WINDOW}", "-q", str(place / "pack")]
+        args += [f"--window={window}", "-q", str(place / "pack")]
         try:
             refs = (await self._replicas.snapshot(key)).refs  # first: what they lead to is there by then
             async with AsyncExitStack() as held:
@@ -172,16 +169,13 @@ class GitUpkeep:
             return ""
         return f"pack-{said.decode().strip()}"
 
-    async def _pack(
-        self, key: ReplicaKey, place: Path, names: Sequence[str], *, has_deltas: bool, is_urgent: bool
-    ) -> str:
+    async def _pack(self, key: ReplicaKey, place: Path, names: Sequence[str], window: int, *, is_urgent: bool) -> str:
         """Every object of the packs, also those that others have too: what is proven is proven of one pack.
 
         Git sees these packs alone. It walks from their commits to learn the names of files, as far as it can read: through the
         whole history, however small the packs are.
         """
-        window = f"--window={DELTA_WINDOW if has_deltas else 0}"  # those that are there are kept
-        args = ["pack-objects", "--stdin-packs", "--delta-base-offset", window, "-q", str(place / "pack")]
+        args = ["pack-objects", "--stdin-packs", "--delta-base-offset", f"--window={window}", "-q", str(place / "pack")]
         stdin = "".join(f"{name}.pack\n" for name in names).encode()
         objects = self._replicas.new_check(key)
         try:

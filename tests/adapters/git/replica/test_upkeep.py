@@ -11,6 +11,7 @@ import tracemalloc
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -19,8 +20,9 @@ from meshnode.core.upkeep import PackFacts
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Change
 from meshnode.git.process.command import GitCommands
+from meshnode.git.replica.delta_search import OBJECTS_MIN, PACKS_MIN
 from meshnode.git.replica.stores import APPLY_OBJECTS, Stores
-from meshnode.git.replica.upkeep import DELTA_OBJECTS_MIN, first_missing
+from meshnode.git.replica.upkeep import first_missing
 from tests.adapters.git.processes import children
 from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import (
@@ -251,7 +253,7 @@ async def test_replica_that_is_not_here_is_not_found(git_disk: GitTestDisk) -> N
         await stores.upkeep.combine(KEY, [PackFacts("pack-x", 1)])
 
 
-@pytest.mark.parametrize(("count", "has_deltas"), [(20, False), (DELTA_OBJECTS_MIN, True)])
+@pytest.mark.parametrize(("count", "has_deltas"), [(20, False), (OBJECTS_MIN, True)])
 async def test_deltas_are_looked_for_where_that_pays(git_disk: GitTestDisk, *, count: int, has_deltas: bool) -> None:
     stores = git_disk.open()
     await write(stores, Writes(KEY), Writes(KEY).create())
@@ -264,6 +266,35 @@ async def test_deltas_are_looked_for_where_that_pays(git_disk: GitTestDisk, *, c
     await stores.upkeep.combine(KEY, packs)
     (index,) = (repository / "objects" / "pack").glob("*.idx")
     assert (b"chain length" in git("verify-pack", "-v", str(index), git_dir=repository)) is has_deltas
+
+
+async def test_the_search_for_deltas_is_lean_after_one_that_did_not_pay_and_whole_again_after_one_that_did(
+    git_disk: GitTestDisk,
+) -> None:
+    stores = git_disk.open()
+    await write(stores, Writes(KEY), Writes(KEY).create())
+    repository, chance = git_disk.repository(KEY), Random(1)
+    each = OBJECTS_MIN // PACKS_MIN + 1
+
+    async def part_left(texts: list[bytes]) -> float:
+        old = await stores.upkeep.packs(KEY)
+        for number in range(PACKS_MIN):
+            pack = make_pack([make_file(text) for text in texts[number::PACKS_MIN]])
+            git("index-pack", "--stdin", git_dir=repository, stdin=pack)
+        pushed = [pack for pack in await stores.upkeep.packs(KEY) if pack not in old]
+        await stores.upkeep.combine(KEY, pushed)
+        (made,) = [pack for pack in await stores.upkeep.packs(KEY) if pack not in old]
+        return made.size_bytes / sum(pack.size_bytes for pack in pushed)
+
+    def edited() -> list[bytes]:
+        """Git orders them by length: two in a row are alike, and like the two before the two before them."""
+        kinds = [chance.randbytes(3_000), chance.randbytes(3_000)]
+        return [kinds[number // 2 % 2] + bytes(number) for number in range(each * PACKS_MIN)]
+
+    assert await part_left(edited()) < 0.2
+    assert await part_left([chance.randbytes(1_000) for _ in range(each * PACKS_MIN)]) > 0.95
+    assert 0.4 < await part_left(edited()) < 0.6
+    assert await part_left(edited()) < 0.2
 
 
 async def test_a_combination_reads_nothing_of_the_history_before_its_packs(git_disk: GitTestDisk) -> None:
