@@ -463,6 +463,33 @@ async def test_deleted_parents_go_with_their_last_fork_each_under_its_own_lock(g
     assert [await stores.store.load(one.key) for one in family] == [None] * 3
 
 
+@pytest.mark.parametrize("way", ["round", "repair"])
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_a_fork_goes_though_its_parent_is_damaged_and_that_stays_until_it_is_set_aside(
+    git_disk: GitTestDisk, way: str, *, is_deleted: bool
+) -> None:
+    stores = git_disk.open()
+    parent, fork = await created(stores), Writes(FORK)
+    await write(stores, fork, fork.inherit(parent))
+    if is_deleted:
+        await write(stores, parent, parent.draft(WriteKind.DELETE))
+    await stores.replicas.write_out(KEY)
+    (stores.replicas.layout.mesh(KEY) / "state.json").write_bytes(b"{")
+    stores.replicas.forget(KEY)
+
+    last = fork.draft(WriteKind.DELETE)
+    if way == "round":
+        await write(stores, fork, last)
+    else:
+        await stores.store.replace(state_of_deleted(last), {}, None)
+    assert await stores.store.load(FORK) is None
+    with pytest.raises(Corrupt):
+        await stores.store.load(KEY)
+
+    await stores.store.set_aside(KEY, "its state cannot be read")
+    assert await stores.store.load(KEY) is None
+
+
 async def test_a_replica_goes_though_the_trash_is_emptied_at_that_moment(git_disk: GitTestDisk) -> None:
     """A start that purged several replicas emptied the trash of what another of them was about to be moved to."""
     stores = git_disk.open()
