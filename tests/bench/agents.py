@@ -50,11 +50,14 @@ def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
         assert not load.failures, load.failures[0]
         return seconds
 
+    pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
+    before = processor_s(pids)
     seconds = [turn(pushes) for _ in range(turns)]
+    spent = (processor_s(pids) - before) / (writers * pushes * turns)  # the short turns of `_compare` miss some upkeep
+    note = f"{1000 * spent:.1f} ms of processor time on all nodes, with the upkeep until the last one"
     part, total = max(1, turns // 4), f"{writers * pushes * turns:,} small pushes"
-    bench.table.add(
-        Row(f"the last of {total}", Series("last", seconds[-part:]), Series("first", seconds[:part]), "1.0x")
-    )
+    last, first = Series("last", seconds[-part:]), Series("first", seconds[:part])
+    bench.table.add(Row(f"the last of {total}", last, first, "1.0x", note))
 
     name = f"{slug}/0"
     worn, fresh = bench.cluster.url(1, name), bench.baseline.path(name)
