@@ -10,7 +10,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import Corrupt
+from meshnode.base.errors import MeshError
 from meshnode.base.ids import parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
@@ -75,7 +75,7 @@ async def remove_deleted(replicas: ReplicaFiles, key: ReplicaKey) -> list[Replic
             async with replicas.lock(parent):
                 try:
                     state = await replicas.load_locked(parent)
-                except Corrupt:  # no fault of the fork; it is left to the parent's own next use or scrub
+                except MeshError:  # no fault of the fork, which is gone; what cannot be read stays
                     continue
                 if state is not None and state.is_deleted:
                     await remove_unless_needed(parent)

@@ -465,8 +465,9 @@ async def test_deleted_parents_go_with_their_last_fork_each_under_its_own_lock(g
 
 @pytest.mark.parametrize("way", ["round", "repair"])
 @pytest.mark.parametrize("is_deleted", [False, True])
+@pytest.mark.parametrize("cause", ["cannot be decoded", "file operation failed"])
 async def test_a_fork_goes_though_its_parent_is_damaged_and_that_stays_until_it_is_set_aside(
-    git_disk: GitTestDisk, way: str, *, is_deleted: bool
+    git_disk: GitTestDisk, way: str, cause: str, *, is_deleted: bool
 ) -> None:
     stores = git_disk.open()
     parent, fork = await created(stores), Writes(FORK)
@@ -474,7 +475,12 @@ async def test_a_fork_goes_though_its_parent_is_damaged_and_that_stays_until_it_
     if is_deleted:
         await write(stores, parent, parent.draft(WriteKind.DELETE))
     await stores.replicas.write_out(KEY)
-    (stores.replicas.layout.mesh(KEY) / "state.json").write_bytes(b"{")
+    state = stores.replicas.layout.mesh(KEY) / "state.json"
+    if cause == "cannot be decoded":
+        state.write_bytes(b"{")
+    else:
+        state.unlink()
+        state.symlink_to(state.name)  # not even root opens that
     stores.replicas.forget(KEY)
 
     last = fork.draft(WriteKind.DELETE)
@@ -483,7 +489,7 @@ async def test_a_fork_goes_though_its_parent_is_damaged_and_that_stays_until_it_
     else:
         await stores.store.replace(state_of_deleted(last), {}, None)
     assert await stores.store.load(FORK) is None
-    with pytest.raises(Corrupt):
+    with pytest.raises(Corrupt if cause == "cannot be decoded" else MeshError, match=cause):
         await stores.store.load(KEY)
 
     await stores.store.set_aside(KEY, "its state cannot be read")
