@@ -4,7 +4,7 @@
     the last search saved next to nothing    each object is tried against one other, which shows when that changes
     else                                     against four
 
-The search is four fifths of a combination. Edited text shrinks to a fifth by it; what is generated anew, compressed or encrypted
+The search is four fifths of a combination. Edited text shrinks by it; what is generated anew, compressed or encrypted
 does not shrink at all. Git never tries two objects of one pack against each other again, so the search is never left out for that reason.
 """
 
