@@ -1,32 +1,15 @@
-"""Very many small commits, as agents and builds push them: a closed loop of light clients, one branch or repository each.
-
-The packs are made before the time runs, and sent over connections that stay open: a client costs a fraction of what a push does.
-"""
+"""Very many small commits, as agents and builds push them, to one repository or to one each."""
 
 from __future__ import annotations
 
-import http.client
 import statistics
-import threading
-import time
-from collections.abc import Sequence
-from dataclasses import dataclass, field
 from functools import partial
-from random import Random
-from typing import Final
 
 from tests.bench.clients import seconds_of_git
 from tests.bench.measure import Row, Series, interleave, processor_s
+from tests.bench.push_load import PushLoad
 from tests.bench.run import Bench
-from tests.chaos.packs import GitObject, make_commit, make_file, make_pack, make_tree
 from tests.e2e.cluster import git
-from tests.e2e.raw import ZERO, pkt
-
-FILE_BYTES: Final = 2_000
-DIRECTORIES: Final = 10
-FILES: Final = 10
-CHANGED_MAX: Final = 10
-TYPE: Final = {"Content-Type": "application/x-git-receive-pack-request"}
 
 
 def measure(bench: Bench) -> None:
@@ -40,9 +23,10 @@ def measure(bench: Bench) -> None:
 
 def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
     """The last of ten thousand pushes against the first; then clones, against those of the same history freshly packed."""
-    slug, ports = "agents/worn", [bench.cluster.http_port(node) for node in bench.cluster.numbers]
-    load = _Load(bench, slug, writers, has_own=False)
-    load.create(False, ports)
+    name, ports = "agents/worn", [bench.cluster.http_port(node) for node in bench.cluster.numbers]
+    bench.cluster.meshnode("repo", "create", name)
+    load = PushLoad([name], writers)
+    load.begin(ports)
 
     def turn(count: int) -> float:
         load.prepare(count)
@@ -59,7 +43,6 @@ def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
     last, first = Series("last", seconds[-part:]), Series("first", seconds[:part])
     bench.table.add(Row(f"the last of {total}", last, first, "1.0x", note))
 
-    name = f"{slug}/0"
     worn, fresh = bench.cluster.url(1, name), bench.baseline.path(name)
     bench.baseline.create(name)
     git("fetch", "--quiet", worn, "+refs/*:refs/*", cwd=fresh)
@@ -85,9 +68,14 @@ def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool
         "http-backend": [bench.baseline.port],
     }
     where = "a repository each" if has_own else "a branch each"
-    loads = {way: _Load(bench, f"agents/{writers}{'-own' * has_own}", writers, has_own=has_own) for way in ports}
+    slugs = [f"agents/{writers}{'-own' * has_own}/{number}" for number in range(writers if has_own else 1)]
+    for slug in slugs:
+        bench.cluster.meshnode("repo", "create", slug)
+        bench.baseline.create(slug)
+        git("config", "http.receivepack", "true", cwd=bench.baseline.path(slug))
+    loads = {way: PushLoad(slugs, writers) for way in ports}
     for way, load in loads.items():
-        load.create(way == "http-backend", ports[way])
+        load.begin(ports[way])
     pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
     spent: list[float] = []
 
@@ -105,136 +93,3 @@ def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool
     told = "; ".join(f"{way}: {loads[way].told()}" for way in ports)
     note = f"{told}; {1000 * statistics.median(spent):.1f} ms of processor time on all nodes"
     bench.table.add(Row(f"a small push of {writers} writers, {where}", ours, other, aim, note))
-
-
-@dataclass
-class _Writer:
-    """One client: its files, and the requests that it is about to send."""
-
-    path: str
-    branch: str
-    chance: Random
-    files: dict[str, dict[str, GitObject]]
-    tip: str
-    requests: list[bytes] = field(default_factory=list)
-
-    def prepare(self, pushes: int) -> None:
-        """Commit one after the other, each with a few files changed."""
-        for _ in range(pushes):
-            changed: dict[str, GitObject] = {}
-            touched = set()
-            for _ in range(self.chance.randint(1, CHANGED_MAX)):
-                directory, name = self.chance.choice(list(self.files)), f"f{self.chance.randrange(FILES)}"
-                self.files[directory][name] = _file(self.chance)
-                changed[f"{directory}/{name}"] = self.files[directory][name]
-                touched.add(directory)
-            trees = {directory: make_tree(self.files[directory]) for directory in self.files}
-            root = make_tree(trees)
-            commit = make_commit(self.tip, f"{self.branch} {self.chance.random()}", root)
-            objects = [*changed.values(), *(trees[directory] for directory in touched), root, commit]
-            self.requests.append(_body(self.branch, self.tip, commit.oid, objects))
-            self.tip = commit.oid
-
-
-class _Load:
-    """The writers of one server."""
-
-    def __init__(self, bench: Bench, slug: str, writers: int, *, has_own: bool) -> None:
-        self._bench = bench
-        self._slugs = [f"{slug}/{number}" for number in range(writers if has_own else 1)]
-        self._writers: list[_Writer] = []
-        self._count = writers
-        self._seconds: list[float] = []
-        self._rates: list[float] = []
-        self.sent = 0
-        self.failures: list[Exception] = []
-
-    def create(self, is_baseline: bool, ports: Sequence[int]) -> None:
-        """Make repositories with a first commit, and a branch for each writer."""
-        chance = Random(5)
-        files = {
-            f"d{directory}": {f"f{name}": _file(chance) for name in range(FILES)} for directory in range(DIRECTORIES)
-        }
-        trees = {directory: make_tree(inside) for directory, inside in files.items()}
-        root = make_commit(None, "first", make_tree(trees))
-        objects = [
-            *(one for inside in files.values() for one in inside.values()),
-            *trees.values(),
-            make_tree(trees),
-            root,
-        ]
-        for number, slug in enumerate(self._slugs):
-            if is_baseline:
-                self._bench.baseline.create(slug)
-                config = self._bench.baseline.path(slug) / "config"
-                config.write_text(config.read_text() + "[http]\n\treceivepack = true\n")
-            else:
-                self._bench.cluster.meshnode("repo", "create", slug)
-            names = ["refs/heads/main"]
-            names += [f"refs/heads/w{one}" for one in range(self._count) if number == one % len(self._slugs)]
-            for name in names:
-                _send(
-                    http.client.HTTPConnection("127.0.0.1", ports[0], timeout=120),
-                    slug,
-                    _body(name, ZERO, root.oid, objects),
-                )
-        for number in range(self._count):
-            slug = self._slugs[number % len(self._slugs)]
-            own = {directory: dict(inside) for directory, inside in files.items()}
-            self._writers.append(_Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid))
-
-    def prepare(self, pushes: int) -> None:
-        """Have every writer make its next requests."""
-        for writer in self._writers:
-            writer.prepare(pushes)
-        self.sent = pushes * len(self._writers)
-
-    def run(self, ports: Sequence[int]) -> float:
-        """Send all that is prepared, each writer one after the other; seconds a push."""
-        threads = [
-            threading.Thread(target=self._write, args=(writer, ports[number % len(ports)]))
-            for number, writer in enumerate(self._writers)
-        ]
-        began = time.perf_counter()
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
-        took = time.perf_counter() - began
-        self._rates.append(self.sent / took)
-        return took / self.sent
-
-    def told(self) -> str:
-        """Pushes a second, and how long one takes its writer."""
-        cuts = statistics.quantiles(self._seconds, n=100)
-        rate = statistics.median(self._rates)
-        return f"{rate:.0f} a second, p50 {1000 * cuts[49]:.0f} ms, p99 {1000 * cuts[98]:.0f} ms, {len(self.failures)} failed"
-
-    def _write(self, writer: _Writer, port: int) -> None:
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=120)
-        for request in writer.requests:
-            began = time.perf_counter()
-            try:
-                _send(connection, writer.path, request)
-            except (RuntimeError, OSError) as error:  # stock git refuses some while it tidies up by itself
-                self.failures.append(error)
-            self._seconds.append(time.perf_counter() - began)
-        writer.requests.clear()
-        connection.close()
-
-
-def _send(connection: http.client.HTTPConnection, slug: str, body: bytes) -> None:
-    connection.request("POST", f"/{slug}.git/git-receive-pack", body, TYPE)
-    answer = connection.getresponse().read()
-    if b"ok refs/heads/" not in answer:
-        raise RuntimeError(f"a push was refused: {answer[:300]!r}")
-
-
-def _body(branch: str, old: str, new: str, objects: Sequence[GitObject]) -> bytes:
-    return pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000" + make_pack(objects)
-
-
-def _file(chance: Random) -> GitObject:
-    """Text that deflates to about a half."""
-    words = (f"{chance.getrandbits(20):05x}" for _ in range(FILE_BYTES // 6))
-    return make_file(" ".join(words).encode())

@@ -13,11 +13,12 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from meshnode.v1 import ref_pb2, repository_pb2
+from meshnode.v1 import repository_pb2
 from tests.bench.client import BenchClient
 from tests.bench.forks import fork, push_parents
 from tests.bench.many import fill
 from tests.bench.measure import Row, Series, interleave, processor_s
+from tests.bench.push_load import PushLoad
 from tests.bench.pushes import MANY_REFS, TINY
 from tests.bench.removal import STAYING, TURN_S, Removal, rejoined, tails
 from tests.bench.run import Bench
@@ -83,8 +84,8 @@ class _Measured:
         self._add("/metrics", _timed(lambda: send(cluster.http_port(1), "GET", "/metrics", timeout_s=60)), "below 1 s")
         self._add("restart until ready", self._restart(lambda: cluster.stop(3)), "below 5 s")
         self._add("kill -9 until ready", self._restart(lambda: cluster.kill(3)), "below 5 s")
+        self._heal(self._miss(names[::2]), "at once")
         with BenchClient(cluster.data) as client:
-            self._heal(self._miss(client, names, "refs/heads/missed"), "at once")
             what = f"one create, {IN_FLIGHT} in flight"
             self._add(f"{what}, just after the starts", client.run(_create(client, "first")), "below 10 ms")
             time.sleep(READ_ONCE_S * self._count / COUNTS[-1])
@@ -95,8 +96,7 @@ class _Measured:
 
     def rest(self, names: list[str]) -> None:
         """Have the third node miss writes and stay away, while the others look at their replicas and come to rest."""
-        with BenchClient(self._cluster.data) as client:
-            missed = self._miss(client, names, "refs/heads/away")
+        missed = self._miss(names[1::2])
         left_at = time.perf_counter()
         self._add("until every replica is looked at", _timed(self._wait_looked), "told")
         self._idle()
@@ -127,15 +127,15 @@ class _Measured:
         tiny, large = interleave(ways, rounds=self._bench.rounds(10), in_a_row=5)
         self._add("a fork of 4,000 commits and 1,700 references, against a tiny one", large.median_s, "1x", tiny)
 
-    def _miss(self, client: BenchClient, names: list[str], branch: str) -> int:
-        """Stop the third node and write without it; how many writes it has missed."""
+    def _miss(self, empty: list[str]) -> int:
+        """Give some repositories content, stop the third node, and push a commit to each; how many it has missed."""
+        missed = empty[:: max(1, len(empty) // MISSED)][:MISSED]
+        load, ports = PushLoad(missed, len(missed)), [self._cluster.http_port(node) for node in STAYING]
+        load.begin(ports)
         self._cluster.stop(3)
-        missed = names[:: max(1, len(names) // MISSED)][:MISSED]
-        for name in missed:
-            request = ref_pb2.SetDefaultBranchRequest(repository=name, name=branch)
-            client.run(
-                client.calls.call("/mesh.v1.RefService/SetDefaultBranch", request, ref_pb2.SetDefaultBranchResponse)
-            )
+        load.prepare(1)
+        load.run(ports)
+        assert not load.failures, load.failures[0]
         return len(missed)
 
     def _heal(self, missed: int, when: str) -> None:
@@ -144,8 +144,8 @@ class _Measured:
         healed = _timed(
             lambda: wait_until(lambda: rejoined(self._cluster, 3) >= wanted, deadline_s=LOOKED_S, what="n3 has healed")
         )
-        what = f"back {when}: from ready until {missed} missed writes are repaired"
-        self._add(what, healed, "below 5 s", note=f"ready in {ready:.1f} s; ")
+        what = f"back {when}: from its start until {missed} missed pushes are repaired"
+        self._add(what, ready + healed, "below 5 s", note=f"ready in {ready:.1f} s; ")
 
     def _running(self) -> list[int]:
         return [node for node in self._cluster.numbers if self._cluster.pid(node)]

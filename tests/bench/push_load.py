@@ -1,0 +1,151 @@
+"""Light clients that push small commits in a closed loop, each to a branch of its own.
+
+The packs are made before the time runs, and sent over connections that stay open: a client costs a fraction of what a push does.
+"""
+
+from __future__ import annotations
+
+import http.client
+import statistics
+import threading
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from random import Random
+from typing import Final
+
+from tests.chaos.packs import GitObject, make_commit, make_file, make_pack, make_tree
+from tests.e2e.raw import ZERO, pkt
+
+FILE_BYTES: Final = 2_000
+DIRECTORIES: Final = 10
+FILES: Final = 10
+CHANGED_MAX: Final = 10
+TYPE: Final = {"Content-Type": "application/x-git-receive-pack-request"}
+
+
+@dataclass
+class _Writer:
+    """One client: its files, and the requests that it is about to send."""
+
+    path: str
+    branch: str
+    chance: Random
+    files: dict[str, dict[str, GitObject]]
+    tip: str
+    requests: list[bytes] = field(default_factory=list)
+
+    def prepare(self, pushes: int) -> None:
+        """Commit one after the other, each with a few files changed."""
+        for _ in range(pushes):
+            changed: dict[str, GitObject] = {}
+            touched = set()
+            for _ in range(self.chance.randint(1, CHANGED_MAX)):
+                directory, name = self.chance.choice(list(self.files)), f"f{self.chance.randrange(FILES)}"
+                self.files[directory][name] = _file(self.chance)
+                changed[f"{directory}/{name}"] = self.files[directory][name]
+                touched.add(directory)
+            trees = {directory: make_tree(self.files[directory]) for directory in self.files}
+            root = make_tree(trees)
+            commit = make_commit(self.tip, f"{self.branch} {self.chance.random()}", root)
+            objects = [*changed.values(), *(trees[directory] for directory in touched), root, commit]
+            self.requests.append(_body(self.branch, self.tip, commit.oid, objects))
+            self.tip = commit.oid
+
+
+class PushLoad:
+    """The writers of one server."""
+
+    def __init__(self, slugs: Sequence[str], writers: int) -> None:
+        """The writers are spread evenly over the repositories."""
+        self._slugs = slugs
+        self._writers: list[_Writer] = []
+        self._count = writers
+        self._seconds: list[float] = []
+        self._rates: list[float] = []
+        self.sent = 0
+        self.failures: list[Exception] = []
+
+    def begin(self, ports: Sequence[int]) -> None:
+        """Give empty repositories a first commit, and a branch for each writer."""
+        chance = Random(5)
+        files = {
+            f"d{directory}": {f"f{name}": _file(chance) for name in range(FILES)} for directory in range(DIRECTORIES)
+        }
+        trees = {directory: make_tree(inside) for directory, inside in files.items()}
+        root = make_commit(None, "first", make_tree(trees))
+        objects = [
+            *(one for inside in files.values() for one in inside.values()),
+            *trees.values(),
+            make_tree(trees),
+            root,
+        ]
+        for number, slug in enumerate(self._slugs):
+            names = ["refs/heads/main"]
+            names += [f"refs/heads/w{one}" for one in range(self._count) if number == one % len(self._slugs)]
+            for name in names:
+                _send(
+                    http.client.HTTPConnection("127.0.0.1", ports[0], timeout=120),
+                    slug,
+                    _body(name, ZERO, root.oid, objects),
+                )
+        for number in range(self._count):
+            slug = self._slugs[number % len(self._slugs)]
+            own = {directory: dict(inside) for directory, inside in files.items()}
+            self._writers.append(_Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid))
+
+    def prepare(self, pushes: int) -> None:
+        """Have every writer make its next requests."""
+        for writer in self._writers:
+            writer.prepare(pushes)
+        self.sent = pushes * len(self._writers)
+
+    def run(self, ports: Sequence[int]) -> float:
+        """Send all that is prepared, each writer one after the other; seconds a push."""
+        threads = [
+            threading.Thread(target=self._write, args=(writer, ports[number % len(ports)]))
+            for number, writer in enumerate(self._writers)
+        ]
+        began = time.perf_counter()
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+        took = time.perf_counter() - began
+        self._rates.append(self.sent / took)
+        return took / self.sent
+
+    def told(self) -> str:
+        """Pushes a second, and how long one takes its writer."""
+        cuts = statistics.quantiles(self._seconds, n=100)
+        rate = statistics.median(self._rates)
+        return f"{rate:.0f} a second, p50 {1000 * cuts[49]:.0f} ms, p99 {1000 * cuts[98]:.0f} ms, {len(self.failures)} failed"
+
+    def _write(self, writer: _Writer, port: int) -> None:
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=120)
+        for request in writer.requests:
+            began = time.perf_counter()
+            try:
+                _send(connection, writer.path, request)
+            except (RuntimeError, OSError) as error:  # stock git refuses some while it tidies up by itself
+                self.failures.append(error)
+            self._seconds.append(time.perf_counter() - began)
+        writer.requests.clear()
+        connection.close()
+
+
+def _send(connection: http.client.HTTPConnection, slug: str, body: bytes) -> None:
+    connection.request("POST", f"/{slug}.git/git-receive-pack", body, TYPE)
+    answer = connection.getresponse().read()
+    if b"ok refs/heads/" not in answer:
+        raise RuntimeError(f"a push was refused: {answer[:300]!r}")
+
+
+def _body(branch: str, old: str, new: str, objects: Sequence[GitObject]) -> bytes:
+    return pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000" + make_pack(objects)
+
+
+def _file(chance: Random) -> GitObject:
+    """Text that deflates to about a half."""
+    words = (f"{chance.getrandbits(20):05x}" for _ in range(FILE_BYTES // 6))
+    return make_file(" ".join(words).encode())
