@@ -15,13 +15,18 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from enum import Enum
+from typing import Final
 
-from meshnode.base.ids import NodeId, RefsDigest
+from meshnode.base.ids import SYMBOLIC, NodeId, ObjectId, RefsDigest
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.participant import Position
 from meshnode.core.partition import Partition
 from meshnode.core.record import Record, RepositoryState, consistent_nodes
-from meshnode.core.round import Round
+from meshnode.core.round import Round, WriteKind
+
+REPLAYED_ROUNDS_MAX: Final = 8
+"""One fetch for all of them costs less than to replay more."""
+REPLAYED_EDITS_MAX: Final = 200
 
 
 class RepairStep(Enum):
@@ -91,3 +96,15 @@ def is_connected_history(position: Position, history: Sequence[Round]) -> bool:
             return False
         at = Position(step.generation, step.round_id)
     return bool(history)
+
+
+def is_replayable(missed: Sequence[Round]) -> bool:
+    """Whether a replica is better brought on by these rounds one by one than by a fetch."""
+    return len(missed) <= REPLAYED_ROUNDS_MAX and all(
+        one.kind in {WriteKind.UPDATE, WriteKind.RENAME} and len(one.edits) <= REPLAYED_EDITS_MAX for one in missed
+    )
+
+
+def tips_of(round_: Round) -> list[ObjectId]:
+    """The objects that a round makes references name."""
+    return sorted({ObjectId(edit.new) for edit in round_.edits if edit.new and not edit.new.startswith(SYMBOLIC)})

@@ -20,12 +20,15 @@ from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
 from meshnode.base.iterators import close
 from meshnode.config import ReplicationSettings
 from meshnode.core.formats import SHARED_ROUNDS
+from meshnode.core.repair import REPLAYED_ROUNDS_MAX
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.peer.channels import ChannelFactory, Channels
 from meshnode.peer.liveness import HEALTH
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.ports import (
+    MISSED_PACK_BYTES_MAX,
     Membership,
+    MissedRounds,
     ReplicaDescription,
     ReplicaSnapshot,
     StageMessage,
@@ -127,9 +130,19 @@ class GrpcPeers:
 
     async def history(self, node: NodeId, key: ReplicaKey, after: Generation) -> list[Round]:
         """Applied rounds of the peer after a generation, checked to be without a gap."""
-        request = pb.ReadHistoryRequest(key=key_message(key), after=after).SerializeToString()
+        return list((await self._read_history(node, key, after, with_packs=False)).rounds)
+
+    async def missed(self, node: NodeId, key: ReplicaKey, after: Generation) -> MissedRounds:
+        """The same, with the packs of a few small ones."""
+        return await self._read_history(node, key, after, with_packs=True)
+
+    async def _read_history(
+        self, node: NodeId, key: ReplicaKey, after: Generation, *, with_packs: bool
+    ) -> MissedRounds:
+        request = pb.ReadHistoryRequest(key=key_message(key), after=after, with_packs=with_packs).SerializeToString()
         assembler = RoundAssembler()
         rounds: list[Round] = []
+        packs: dict[RoundId, bytes] = {}
         async with self._stream(node, "ReadHistory", request, self._timeouts.read_ms) as stream:
             async for body in stream:
                 with _believing(node):
@@ -140,10 +153,12 @@ class GrpcPeers:
                     if round_ is not None:
                         _check_next(round_, key, Generation(after + len(rounds)))
                         rounds.append(round_)
+                        if 0 < len(message.pack) <= MISSED_PACK_BYTES_MAX and len(rounds) <= REPLAYED_ROUNDS_MAX:
+                            packs[round_.round_id] = message.pack
         with _believing(node):
             if not assembler.is_empty:
                 raise InvalidRequest("history ends within a round")
-        return rounds
+        return MissedRounds(rounds, packs)
 
     async def snapshot(self, node: NodeId, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references of the peer's replica at one generation."""

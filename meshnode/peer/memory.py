@@ -18,6 +18,7 @@ from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
 from meshnode.base.iterators import close
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.ports import (
+    MissedRounds,
     ReplicaDescription,
     ReplicaSnapshot,
     Replication,
@@ -104,6 +105,10 @@ class MemoryPeers:
     async def history(self, node: NodeId, key: ReplicaKey, after: Generation) -> list[Round]:
         """Applied rounds of the peer after a generation."""
         return await self._answered(node, self._target(node).history(key, after))
+
+    async def missed(self, node: NodeId, key: ReplicaKey, after: Generation) -> MissedRounds:
+        """The same, with the packs of a few small ones."""
+        return await self._answered(node, self._target(node).missed(key, after))
 
     async def snapshot(self, node: NodeId, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references of the peer's replica."""

@@ -104,9 +104,19 @@ from meshnode.ports.operation_requests import (
     ResolveConflicts,
 )
 from meshnode.ports.operations import FilePart, OperationResult, Operations, Outcome, Target
-from meshnode.ports.packs import OBJECTS_MISSING, PackFix, PackIngest, PackReceive, PackStore, SmallPush, WholePack
+from meshnode.ports.packs import (
+    MISSED_PACK_BYTES_MAX,
+    OBJECTS_MISSING,
+    PackFix,
+    PackIngest,
+    PackReceive,
+    PackStore,
+    SmallPush,
+    WholePack,
+)
 from meshnode.ports.patches import Patch, Patches
 from meshnode.ports.peers import (
+    MissedRounds,
     Peers,
     ReplicaDescription,
     ReplicaSnapshot,
@@ -181,6 +191,7 @@ from meshnode.ports.workshops import (
 )
 
 __all__ = [
+    "MISSED_PACK_BYTES_MAX",
     "NOTHING_AHEAD",
     "OBJECTS_MISSING",
     "ActionKind",
@@ -265,6 +276,7 @@ __all__ = [
     "MergeRevision",
     "MergedTree",
     "Merges",
+    "MissedRounds",
     "MoveOverview",
     "MovePlan",
     "Moves",

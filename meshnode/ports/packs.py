@@ -9,6 +9,8 @@ from meshnode.base.ids import ObjectId, RoundId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey
 
+MISSED_PACK_BYTES_MAX: Final = 256 << 10
+"""Largest pack that `PackStore.pushed_packs` gives."""
 OBJECTS_MISSING: Final = "objects are missing"
 """What `PackIngest.check_connected` says of a tip that leads to what is neither here nor in the pack."""
 
@@ -214,6 +216,10 @@ class PackStore(Protocol):
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]
     ) -> AsyncIterator[bytes]:
         """Stream a (thin) pack of what is reachable from `wants` and not from those `haves` that exist here."""
+        ...
+
+    async def pushed_packs(self, key: ReplicaKey, tips: Sequence[Collection[ObjectId]]) -> list[bytes]:
+        """For each group of `tips` a small pack of the replica that has them all, as it lies there; b"" where none does."""
         ...
 
     async def missing(self, key: ReplicaKey, oids: Sequence[ObjectId]) -> list[ObjectId]:

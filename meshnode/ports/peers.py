@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from enum import Enum
 from typing import Protocol
 
@@ -51,6 +51,15 @@ class ReplicaDescription:
     """What the node is doing about the replica; "" for nothing."""
     prepared: tuple[RoundId, ...] | None = None
     """Rounds in the journal, voted for and neither committed nor aborted; None: not looked at."""
+
+
+@dataclass(frozen=True, slots=True)
+class MissedRounds:
+    """What a replica has applied beyond another one."""
+
+    rounds: Sequence[Round]
+    packs: Mapping[RoundId, bytes]
+    """What some of them probably brought, where `core.repair.is_replayable`; unchecked. Older programs send none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +140,10 @@ class Peers(Protocol):
         """`ReplicaReader.history` of the peer, the next rounds that fit in one answer."""
         ...
 
+    async def missed(self, node: NodeId, key: ReplicaKey, after: Generation) -> MissedRounds:
+        """`history`, for a replica at that generation that is to catch up."""
+        ...
+
     async def snapshot(self, node: NodeId, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references of the peer's replica at one generation, and perhaps its rounds from the first one on."""
         ...
@@ -175,6 +188,10 @@ class Replication(Protocol):
 
     async def history(self, key: ReplicaKey, after: Generation) -> list[Round]:
         """Applied rounds after a generation, without a gap."""
+        ...
+
+    async def missed(self, key: ReplicaKey, after: Generation) -> MissedRounds:
+        """`history`, with the packs of a few small rounds."""
         ...
 
     async def snapshot(self, key: ReplicaKey) -> ReplicaSnapshot:

@@ -247,20 +247,24 @@ class DescribeReplicaResponse(_message.Message):
     def __init__(self, found: _Optional[bool] = ..., generation: _Optional[int] = ..., round_id: _Optional[str] = ..., refs_digest: _Optional[str] = ..., digest_on_disk: _Optional[str] = ..., object_digest: _Optional[str] = ..., problems: _Optional[_Iterable[str]] = ..., ref_count: _Optional[int] = ..., size_bytes: _Optional[int] = ..., consistent_since_s: _Optional[int] = ..., activity: _Optional[str] = ..., prepared: _Optional[_Iterable[str]] = ..., prepared_known: _Optional[bool] = ...) -> None: ...
 
 class ReadHistoryRequest(_message.Message):
-    __slots__ = ("key", "after")
+    __slots__ = ("key", "after", "with_packs")
     KEY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    WITH_PACKS_FIELD_NUMBER: _ClassVar[int]
     key: ReplicaKey
     after: int
-    def __init__(self, key: _Optional[_Union[ReplicaKey, _Mapping]] = ..., after: _Optional[int] = ...) -> None: ...
+    with_packs: bool
+    def __init__(self, key: _Optional[_Union[ReplicaKey, _Mapping]] = ..., after: _Optional[int] = ..., with_packs: _Optional[bool] = ...) -> None: ...
 
 class ReadHistoryResponse(_message.Message):
-    __slots__ = ("round", "complete")
+    __slots__ = ("round", "complete", "pack")
     ROUND_FIELD_NUMBER: _ClassVar[int]
     COMPLETE_FIELD_NUMBER: _ClassVar[int]
+    PACK_FIELD_NUMBER: _ClassVar[int]
     round: Round
     complete: bool
-    def __init__(self, round: _Optional[_Union[Round, _Mapping]] = ..., complete: _Optional[bool] = ...) -> None: ...
+    pack: bytes
+    def __init__(self, round: _Optional[_Union[Round, _Mapping]] = ..., complete: _Optional[bool] = ..., pack: _Optional[bytes] = ...) -> None: ...
 
 class ReadSnapshotRequest(_message.Message):
     __slots__ = ("key",)

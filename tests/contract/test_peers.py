@@ -18,6 +18,8 @@ from meshnode.core.round import WriteKind
 from meshnode.peer.grpc import ROUNDS_MAX, GrpcPeers, PeerTimeouts
 from meshnode.peer.memory import MemoryPeers
 from meshnode.ports import (
+    MISSED_PACK_BYTES_MAX,
+    MissedRounds,
     PackFix,
     Peers,
     ReplicaSnapshot,
@@ -181,6 +183,14 @@ async def test_history_comes_back_equal_whatever_its_length(world: World) -> Non
     assert await world.peers.history(N2, KEY, Generation(41)) == [first, second]
 
 
+async def test_missed_rounds_come_with_their_own_packs(world: World) -> None:
+    first = some_round(4_001)
+    second = replace(some_round(1), base_generation=first.generation, round_id=RoundId("9" * 32))
+    pack = bytes(MISSED_PACK_BYTES_MAX)
+    world.replication.rounds, world.replication.pack = [first, second], [pack, b""]
+    assert await world.peers.missed(N2, KEY, Generation(41)) == MissedRounds([first, second], {first.round_id: pack})
+
+
 @pytest.mark.parametrize("serves_users", [False, True])
 async def test_snapshot_comes_back_equal(world: World, serves_users: bool) -> None:
     world.replication.serves_users = serves_users
@@ -227,6 +237,7 @@ CALLS: dict[str, Call] = {
     "commit": lambda peers, node: peers.commit(node, KEY, ROUND_ID, Generation(42)),
     "abort": lambda peers, node: peers.abort(node, KEY, ROUND_ID),
     "describe": lambda peers, node: peers.describe(node, KEY, deep=False),
+    "missed": lambda peers, node: peers.missed(node, KEY, Generation(1)),
     "history": lambda peers, node: peers.history(node, KEY, Generation(1)),
     "snapshot": lambda peers, node: peers.snapshot(node, KEY),
     "fetch_objects": _collect,

@@ -233,6 +233,10 @@ class _Packs:
         async for chunk in self._inner.pack_objects(key, wants, haves):
             yield chunk
 
+    async def pushed_packs(self, key: ReplicaKey, tips: Sequence[Collection[ObjectId]]) -> list[bytes]:
+        await self._process.gate()
+        return await self._inner.pushed_packs(key, tips)
+
     async def missing(self, key: ReplicaKey, oids: Sequence[ObjectId]) -> list[ObjectId]:
         await self._process.gate()
         return await self._inner.missing(key, oids)

@@ -18,6 +18,7 @@ from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.engine.node import NodeEngine
 from meshnode.ports import (
+    MissedRounds,
     ReplicaDescription,
     ReplicaSnapshot,
     StageMessage,
@@ -201,6 +202,10 @@ class SimPeers:
     async def history(self, node: NodeId, key: ReplicaKey, after: Generation) -> list[Round]:
         """Applied rounds of the peer after a generation."""
         return await self.call(node, lambda engine: engine.participant.history(key, after))
+
+    async def missed(self, node: NodeId, key: ReplicaKey, after: Generation) -> MissedRounds:
+        """The same, with the packs of a few small ones."""
+        return await self.call(node, lambda engine: engine.participant.missed(key, after))
 
     async def snapshot(self, node: NodeId, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references of the peer's replica."""

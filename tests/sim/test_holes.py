@@ -332,6 +332,9 @@ def test_a_replica_that_lacks_an_object_does_not_vote_for_a_round_that_names_it(
         await cluster.crash("n3")
         await push(cluster, "n1", NAME, [(TOPIC, "", A)])
         await push(cluster, "n1", NAME, [(TOPIC, A, "")])
+        for node in cluster.nodes.values():
+            for replica in node.disk.replicas.values():
+                replica.pushed.clear()  # combined by now: else n3 would get them as they came
         await cluster.restart("n3")
         await cluster.wait_until_consistent(NAME)
         (one,) = cluster.nodes[NodeId("n3")].disk.replicas.values()

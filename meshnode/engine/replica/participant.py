@@ -19,10 +19,12 @@ from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehi
 from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
 from meshnode.core import participant as rules
 from meshnode.core.inheritance import spell_out
+from meshnode.core.repair import is_replayable, tips_of
 from meshnode.core.round import EDITS_MAX, ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.meter import Meter
 from meshnode.engine.replica.replicas import Replicas, position_of
 from meshnode.ports import (
+    MissedRounds,
     PackReceive,
     ReplicaDescription,
     ReplicaSnapshot,
@@ -304,6 +306,16 @@ class Participant:
         items = len(now.refs) + sum(len(one.edits) for one in since)
         first = await in_background(items, spell_out, rounds[0], since, now.refs)
         return [] if first is None or len(first.edits) > EDITS_MAX else [first, *rounds[1:]]
+
+    async def missed(self, key: ReplicaKey, after: Generation) -> MissedRounds:
+        """`history`, with the packs of a few small rounds."""
+        rounds = await self.history(key, after)
+        pushes = [one for one in rounds if one.has_pack] if is_replayable(rounds) else []
+        try:
+            packs = await self._replicas.disk.packs.pushed_packs(key, [tips_of(one) for one in pushes])
+        except MeshError:  # the fetch that follows tells what is wrong
+            return MissedRounds(rounds, {})
+        return MissedRounds(rounds, {one.round_id: pack for one, pack in zip(pushes, packs, strict=True) if pack})
 
     async def snapshot(self, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references at one generation, and all its rounds where they are few."""

@@ -1,6 +1,6 @@
 """Brings one replica to a consistent peer's state: by the rounds it missed, or by everything at one generation.
 
-    history connects?  yes --> rounds of it that the journal holds are applied
+    history connects?  yes --> rounds of it that the journal holds are applied, a few small ones replayed (`replay.py`)
                                then objects the rest needs, references after the last of them
                        no  --> the peer's snapshot: objects this disk lacks, all references, HEAD
     either way: fetch a pack, index and check it, replace under the replica's lock
@@ -26,6 +26,7 @@ from meshnode.core.repair import is_connected_history
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.meter import Meter
 from meshnode.engine.replica.pace import FillPace
+from meshnode.engine.replica.replay import replay
 from meshnode.engine.replica.replicas import Replicas, position_of
 from meshnode.ports import Entropy, PackIngest, Peers, RefsSnapshot, ReplicaState
 
@@ -99,15 +100,21 @@ class Synchroniser:
         self, key: ReplicaKey, source: NodeId, state: ReplicaState, on_phase: Callable[[str], None]
     ) -> bool:
         on_phase("repairing: reading missed writes")
-        history = await self.peers.history(source, key, state.generation)
+        missed = await self.peers.missed(source, key, state.generation)
+        history = missed.rounds
         if not is_connected_history(position_of(state), history):
             return False
         if any(step.kind is WriteKind.DELETE for step in history):
             return False
         with _own_damage():
-            has_applied = await self.replicas.apply_published(key, history)
-        if has_applied:
-            return True
+            if await self.replicas.apply_published(key, history):
+                return True
+            if replayed := await replay(self.replicas, missed):
+                log.info(
+                    "catch_up",
+                    extra={"repository": key.repository, "peer": source, "rounds": replayed, "replayed": True},
+                )
+                return True
         local = await self._local_snapshot(key)
         if local is None:
             return False

@@ -22,8 +22,10 @@ class MemoryReplica:
     objects: set[ObjectId] = field(default_factory=set)
     packs: dict[RoundId, MemoryPack] = field(default_factory=dict)
     """Packs of prepared rounds: durable, not readable."""
+    pushed: list[MemoryPack] = field(default_factory=list)
+    """Packs of the last two rounds that brought any, the newest first; older ones count as combined."""
     inherited: dict[RoundId, dict[RefName, RefValue]] = field(default_factory=dict)
-    """References of a prepared fork: the same."""
+    """References of a prepared fork: durable, not readable."""
     history: list[Round] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
     """What `fsck` will say; a test writes it to damage the replica."""

@@ -209,6 +209,12 @@ class MemoryPackStore:
         for start in range(0, len(data), _CHUNK_BYTES):
             yield data[start : start + _CHUNK_BYTES]
 
+    async def pushed_packs(self, key: ReplicaKey, tips: Sequence[Collection[ObjectId]]) -> list[bytes]:
+        """Those of the last rounds that have the tips."""
+        replica = self._disk.replicas.get(key)
+        packs = [] if replica is None else [pack for pack in replica.pushed if pack.objects <= replica.objects]
+        return [next((pack.data for pack in packs if group and pack.objects.issuperset(group)), b"") for group in tips]
+
     async def missing(self, key: ReplicaKey, oids: Sequence[ObjectId]) -> list[ObjectId]:
         """Those of `oids` that are not here."""
         objects = self._disk.objects_of(key) if key in self._disk.replicas else set()

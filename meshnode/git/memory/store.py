@@ -355,6 +355,7 @@ class MemoryReplicaStore:
         pack = replica.packs.get(round_id)
         if pack is not None:
             replica.objects |= pack.objects
+            replica.pushed = [pack, *replica.pushed[:1]]
         elif needed:
             raise Corrupt("journal holds no complete pack for the round", round=round_id)
 

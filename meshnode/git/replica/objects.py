@@ -19,7 +19,9 @@ from meshnode.git.process.failure import has_unread
 from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.connectivity import REFERENCES_MIN, Connectivity
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS, GitIngest, index_arguments
+from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.pack_writer import empty_pack, write_pack
+from meshnode.git.replica.pushed_packs import find_pushed_packs
 from meshnode.git.replica.quarantine import open_quarantine, quarantine_environment
 from meshnode.git.replica.receive import GitReceive, check_whole
 from meshnode.git.replica.replica_files import ReplicaFiles
@@ -162,6 +164,13 @@ class GitPackStore:
                 yield chunk
             if await process.wait() != 0:
                 raise _broken(process.stderr_tail)
+
+    async def pushed_packs(self, key: ReplicaKey, tips: Sequence[Collection[ObjectId]]) -> list[bytes]:
+        """Small packs that have the tips; no process."""
+        state = await self._replicas.load(key)
+        if state is None or not any(tips):
+            return [b""] * len(tips)
+        return await on_disk(find_pushed_packs, self._replicas.layout.packs(key), tips, HASH_BYTES[state.object_format])
 
     async def missing(self, key: ReplicaKey, oids: Sequence[ObjectId]) -> list[ObjectId]:
         """Those of `oids` that are not here; one process, none for a replica that is not here."""

@@ -13,7 +13,7 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import ObjectId, parse_object_id, parse_round_id
 from meshnode.base.iterators import closing
 from meshnode.core.round import ReplicaKey
-from meshnode.ports import Replication, StageMessage
+from meshnode.ports import MissedRounds, Replication, StageMessage
 from meshnode.rpc.cluster.accounts import Accounts
 from meshnode.rpc.cluster.whole_rounds import WholeRoundVotes
 from meshnode.rpc.pipeline.call import Answer, Call, first_message
@@ -67,9 +67,15 @@ class ReplicationServicer:
     async def read_history(self, requests: AsyncIterator[pb.ReadHistoryRequest], call: Call) -> AsyncIterator[Answer]:
         """Applied rounds after a generation."""
         request = await first_message(requests)
-        for round_ in await self._replication.history(_key(request.key, call), generation_of(request.after)):
+        key, after = _key(request.key, call), generation_of(request.after)
+        if request.with_packs:
+            missed = await self._replication.missed(key, after)
+        else:
+            missed = MissedRounds(await self._replication.history(key, after), {})
+        for round_ in missed.rounds:
             for message, is_complete in round_messages(round_):
-                yield pb.ReadHistoryResponse(round=message, complete=is_complete)
+                pack = missed.packs.get(round_.round_id) if is_complete else None
+                yield pb.ReadHistoryResponse(round=message, complete=is_complete, pack=pack)
 
     async def read_snapshot(self, requests: AsyncIterator[pb.ReadSnapshotRequest], call: Call) -> AsyncIterator[Answer]:
         """State and references at one generation."""

@@ -41,6 +41,7 @@ from meshnode.ports import (
     LossPlan,
     LostRound,
     MemberAccount,
+    MissedRounds,
     MoveOverview,
     MovePlan,
     ReadView,
@@ -505,6 +506,10 @@ class FakeReplication:
     async def history(self, key: ReplicaKey, after: Generation) -> list[Round]:
         await self._pass("history", key, after)
         return [round_ for round_ in self.rounds if round_.base_generation >= after]
+
+    async def missed(self, key: ReplicaKey, after: Generation) -> MissedRounds:
+        rounds = await self.history(key, after)
+        return MissedRounds(rounds, {one.round_id: data for one, data in zip(rounds, self.pack, strict=False) if data})
 
     async def snapshot(self, key: ReplicaKey) -> ReplicaSnapshot:
         await self._pass("snapshot", key)
