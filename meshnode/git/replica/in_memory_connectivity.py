@@ -4,7 +4,8 @@
                                 -> trees of the pack -> entries: in the pack too, or in a tree of such a parent
 
 The trees of the parents are read level by level, each beside the new tree in its place, so little more is read than what
-changed. Whatever an entry of theirs names is reachable. The answer is yes or "ask git", never no: a file that came back from
+changed. Whatever an entry of theirs names is reachable; an entry that is as it was there is not even taken apart.
+The answer is yes or "ask git", never no: a file that came back from
 long ago, or was moved far, is found by git's walk alone.
 
 Source: git's connected.c and list-objects.c for what a walk looks at.
@@ -36,7 +37,8 @@ LEVEL_BYTES_MAX: Final = 128 << 10
 
 _COMMIT: Final = re.compile(rb"tree ([0-9a-f]+)\n((?:parent [0-9a-f]+\n)*)")
 _TAG: Final = re.compile(rb"object ([0-9a-f]+)\n")
-_ENTRY: Final = {size: re.compile(rb"([0-7]+) ([^\0]+)\0(.{%d})" % size, re.DOTALL) for size in (20, 32)}
+_ENTRY: Final = {size: re.compile(rb"([0-7]+ [^\0]+\0.{%d})|.+" % size, re.DOTALL) for size in (20, 32)}
+"""Mode, name and id as they stand in a tree; what is no entry takes all the rest with it."""
 _TREE: Final = b"40000"
 _GITLINK: Final = b"160000"
 
@@ -117,8 +119,11 @@ class _Links:
     """What references name and the pack stands on: commits, but for what tags name."""
     _roots: list[ObjectId] = field(default_factory=list)
     """Trees of the pack's commits, whether the pack brings them or not."""
-    _reached: set[tuple[bool, ObjectId]] = field(default_factory=set)
+    _reached: set[tuple[bool, bytes]] = field(default_factory=set)
     """What the parents' trees name: whether it is a directory, and which."""
+    _unlisted: list[set[bytes]] = field(default_factory=list)
+    """Entries of such trees that are not in `_reached` yet: most pushes move nothing, and never ask."""
+    _brought_ids: set[bytes] = field(default_factory=set)
     _seen: set[ObjectId] = field(default_factory=set)
 
     def follow(self, tips: Iterable[ObjectId], references: Collection[str]) -> bool:
@@ -160,13 +165,14 @@ class _Links:
         if not self._roots:
             return True
         beside = await self._parent_trees(read)
-        self._reached |= {(True, oid) for oid in beside}
+        self._reached |= {(True, bytes.fromhex(oid)) for oid in beside}
+        self._brought_ids = set(map(bytes.fromhex, self.brought.kinds))
         level: list[_Pair] = []
         for root in self._roots:
             if root in self.brought.kinds:
                 self._seen.add(root)
                 level.append(_Pair(root, beside))
-            elif (True, root) not in self._reached:
+            elif root not in beside:
                 return False
         while level:
             wanted = list(dict.fromkeys(oid for pair in level for oid in pair.beside))
@@ -178,31 +184,41 @@ class _Links:
             level = list(below.values())
         return True
 
-    def _look_into(
-        self, pair: _Pair, beside: Sequence[dict[bytes, tuple[bytes, ObjectId]]], below: dict[ObjectId, _Pair]
-    ) -> bool:
-        """Look at each entry of a tree; `below` gains the directories that the pack brings."""
+    def _look_into(self, pair: _Pair, beside: Sequence[set[bytes]], below: dict[ObjectId, _Pair]) -> bool:
+        """Look at the entries of a tree that are new, or name what the pack brings; `below` gains the directories among the latter."""
         if self.brought.kinds[pair.tree] != "tree":
             return False
-        for mode, name, raw_oid in self._rows(self.brought.contents[pair.tree]):
-            oid, is_directory = ObjectId(raw_oid.hex()), mode == _TREE
-            if not self.brought.is_checked and (mode == _GITLINK or name in READ_BY_GIT):
-                is_as_before = any(one.get(name) == (mode, oid) for one in beside)
-                if not is_as_before and (mode == _GITLINK or not self._is_plain(name, oid)):
-                    return False
+        length, brought = self.brought.hash_bytes, self._brought_ids
+        before = beside[0] if len(beside) == 1 else set[bytes]().union(*beside)
+        rows = self._rows(self.brought.contents[pair.tree])
+        directories: dict[bytes, _Pair] = {}
+        for row in [row for row in rows if row not in before or row[-length:] in brought]:
+            mode, _, name = row[: -length - 1].partition(b" ")
+            oid, is_directory = ObjectId(row[-length:].hex()), mode == _TREE
+            is_unchecked = not self.brought.is_checked and row not in before
+            if is_unchecked and (mode == _GITLINK or (name in READ_BY_GIT and not self._is_plain(name, oid))):
+                return False
             if mode == _GITLINK:
                 continue
             kind = self.brought.kinds.get(oid)
             if kind is None:
-                if (is_directory, oid) not in self._reached:
+                if not self._is_reached(is_directory, row[-length:]):
                     return False
             elif kind != ("tree" if is_directory else "blob"):
                 return False
             elif is_directory and oid not in self._seen:
                 self._seen.add(oid)
-                in_place = [one[name][1] for one in beside if name in one and one[name][0] == _TREE]
-                below[oid] = _Pair(oid, in_place)
+                below[oid] = directories[row[:-length]] = _Pair(oid, [])
+        for row in before if directories else ():
+            if row[:-length] in directories:
+                directories[row[:-length]].beside.append(ObjectId(row[-length:].hex()))
         return True
+
+    def _is_reached(self, is_directory: bool, raw_oid: bytes) -> bool:
+        while self._unlisted:
+            entries = [(row.partition(b" ")[0], row[-len(raw_oid) :]) for row in self._unlisted.pop()]
+            self._reached |= {(mode == _TREE, oid) for mode, oid in entries if mode != _GITLINK}
+        return (is_directory, raw_oid) in self._reached
 
     def _is_plain(self, name: bytes, oid: ObjectId) -> bool:
         content = self.brought.contents.get(oid)
@@ -212,24 +228,21 @@ class _Links:
         """Trees of the commits among the parents; a tag or a blob that a reference names has none here."""
         parents = await read(list(self.parents), LEVEL_BYTES_MAX)
         commits = [raw.data for raw in parents if raw is not None and raw.info.kind is ObjectKind.COMMIT]
-        return [ObjectId(found[1].decode()) for found in map(_COMMIT.match, commits) if found]
+        trees = [ObjectId(found[1].decode()) for found in map(_COMMIT.match, commits) if found]
+        return [oid for oid in trees if len(oid) == 2 * self.brought.hash_bytes]
 
-    async def _trees(self, read: Read, oids: Sequence[ObjectId]) -> list[dict[bytes, tuple[bytes, ObjectId]]]:
+    async def _trees(self, read: Read, oids: Sequence[ObjectId]) -> list[set[bytes]]:
         """Entries of trees of the replica; what they name is reached."""
-        found = []
-        for raw in await read(oids, LEVEL_BYTES_MAX):
-            is_tree = raw is not None and raw.info.kind is ObjectKind.TREE
-            rows = self._rows(raw.data) if raw is not None and is_tree else []
-            entries = {name: (mode, ObjectId(oid.hex())) for mode, name, oid in rows}
-            self._reached |= {(mode == _TREE, oid) for mode, oid in entries.values() if mode != _GITLINK}
-            found.append(entries)
+        found = [
+            set(self._rows(raw.data) if raw is not None and raw.info.kind is ObjectKind.TREE else ())
+            for raw in await read(oids, LEVEL_BYTES_MAX)
+        ]
+        self._unlisted += found
         return found
 
-    def _rows(self, data: bytes) -> list[tuple[bytes, bytes, bytes]]:
-        """Mode, name and id of each entry of a tree. Raises Corrupt where it holds anything else."""
-        rows: list[tuple[bytes, bytes, bytes]] = _ENTRY[self.brought.hash_bytes].findall(data)
-        if sum([len(mode) + len(name) for mode, name, _ in rows]) + (2 + self.brought.hash_bytes) * len(rows) != len(
-            data
-        ):
+    def _rows(self, data: bytes) -> list[bytes]:
+        """The entries of a tree. Raises Corrupt where it holds anything else."""
+        rows: list[bytes] = _ENTRY[self.brought.hash_bytes].findall(data)
+        if rows and not rows[-1]:
             raise Corrupt("malformed tree object")
         return rows

@@ -27,15 +27,19 @@ _COMMIT: Final = {
 }
 _UNPRINTABLE: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 _ENTRY: Final = {
-    size: re.compile(rb"(40000|100644|100755|120000|160000) ([^\0/]+)\0(.{%d})" % size, re.DOTALL) for size in (20, 32)
+    size: re.compile(rb"(40000|100644|100755|120000|160000) ([^\0/]{1,255})\0(.{%d})|.+" % size, re.DOTALL)
+    for size in (20, 32)
 }
-_ODD_NAME: Final = re.compile(
-    rb"(?:^|\0)(?:"
-    rb"\.{1,2}(?:\0|$)"  # the directory itself and the one above
-    rb"|\.(?!git(?:ignore|attributes|modules|keep|hub|lab|lab-ci\.yml|ea)(?:\0|$))[gG][iI][tT]"
-    rb"|[^\0]*(?:~[0-9]|[\\:\x01-\x1f]"  # short names of Windows, its separators
-    rb"|\xe2\x80[\x8c-\x8f\xaa-\xae]|\xe2\x81[\xaa-\xaf]|\xef\xbb\xbf)"  # letters that macOS does not count
-    rb"|[^\0]{256})"
+"""What is no entry takes all the rest with it: a search would go through that again for each beginning that it finds."""
+_ODD_BEGINNING: Final = re.compile(
+    rb"\0\.(?:"
+    rb"\.?\0"  # the directory itself and the one above
+    rb"|(?!git(?:ignore|attributes|modules|keep|hub|lab|lab-ci\.yml|ea)\0)[gG][iI][tT])"
+)
+_ODD_SIGN: Final = re.compile(rb"[\\:\x01-\x1f]")
+_ODD_LETTERS: Final = re.compile(
+    rb"~[0-9]"  # short names of Windows
+    rb"|\xe2\x80[\x8c-\x8f\xaa-\xae]|\xe2\x81[\xaa-\xaf]|\xef\xbb\xbf"  # letters that macOS does not count
 )
 _NOTHING: Final = {20: bytes(20), 32: bytes(32)}
 _TREE: Final = b"40000"
@@ -56,21 +60,18 @@ def is_plain_commit(content: bytes, hash_bytes: int) -> bool:
 
 def is_plain_tree(content: bytes, hash_bytes: int) -> bool:
     """Whether a tree is sorted, has each name once, and none that git or a file system reads otherwise."""
-    rows = []
-    at = 0
-    while at < len(
-        content
-    ):  # one after the other: a search goes through the rest again for each beginning that it finds
-        found = _ENTRY[hash_bytes].match(content, at)
-        if found is None:
-            return False
-        rows.append(found.groups())
-        at = found.end()
-    names = [name for _, name, _ in rows]
-    keys = [name + b"/" if mode == _TREE else name for mode, name, _ in rows]
-    if len(set(names)) != len(names) or keys != sorted(keys) or _ODD_NAME.search(b"\0".join(names)):
+    rows = _ENTRY[hash_bytes].findall(content)
+    if not rows:
+        return True
+    modes, names, oids = zip(*rows, strict=True)
+    mode_of = dict(zip(names, modes, strict=True))
+    if not modes[-1] or len(mode_of) != len(rows) or _NOTHING[hash_bytes] in oids:
         return False
-    return all(oid != _NOTHING[hash_bytes] and (name not in READ_BY_GIT or mode in _FILES) for mode, name, oid in rows)
+    text = b"\0%s\0" % b"\0".join(names)
+    if _ODD_BEGINNING.search(text) or _ODD_SIGN.search(text) or _ODD_LETTERS.search(text):
+        return False
+    keys = [name + b"/" if mode == _TREE else name for mode, name, _ in rows]
+    return keys == sorted(keys) and _FILES.issuperset(map(mode_of.get, mode_of.keys() & READ_BY_GIT))
 
 
 def is_plain_file(name: bytes, content: bytes) -> bool:
