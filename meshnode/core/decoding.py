@@ -8,11 +8,11 @@ was not this program, so nothing else it says is believed either.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from meshnode.base.errors import Corrupt, Fact, MeshError
+from meshnode.base.quick_json import parse_json
 from meshnode.core.formats import LEVEL_FIRST, check_level
 
 T = TypeVar("T")
@@ -106,7 +106,7 @@ def decode(value: bytes | str, what: str, build: Callable[[Fields], T], **facts:
         Corrupt: not JSON, or `build` was not content. NewerFormat: of a level that this program does not know.
     """
     try:
-        fields = Fields(json.loads(value))
+        fields = Fields(parse_json(value))
         check_level(fields.number("v", smallest=LEVEL_FIRST), what, **facts)
         return build(fields)
     except Corrupt:

@@ -39,10 +39,10 @@ not know with `Corrupt`; what may be written is the business of `core/formats.py
 
 from __future__ import annotations
 
-import json
 from typing import Any, Final
 
 from meshnode.base.ids import NodeId, PartitionId, RepositoryId, RepositoryName
+from meshnode.base.quick_json import format_json
 
 DECODED_MAX: Final = 1_024
 """Values of one kind whose meaning is kept in memory: the same bytes are read again and again, by every verified
@@ -169,9 +169,6 @@ def usage_key(node: NodeId) -> str:
     return USAGE + node
 
 
-_ENCODER: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
-
-
 def encode_json(raw: dict[str, Any]) -> bytes:
     """A catalog value."""
-    return _ENCODER.encode(raw).encode()
+    return format_json(raw)

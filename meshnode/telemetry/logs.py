@@ -11,7 +11,6 @@ and a field given with an event wins over what is bound.
 
 from __future__ import annotations
 
-import json
 import logging
 import sys
 from collections.abc import Iterator, Mapping
@@ -23,6 +22,7 @@ from math import isfinite
 from pathlib import Path
 from typing import IO, Any, Final
 
+from meshnode.base.quick_json import format_ascii_json
 from meshnode.telemetry.redaction import redact
 
 ROOT: Final = "meshnode"
@@ -46,7 +46,6 @@ _AS_THEY_ARE: Final = frozenset({int, bool, type(None)})
 _FIXED: Final = frozenset({"time", "level", "logger", "event", "traceback"})
 """What a field cannot pass for; it gets an underscore."""
 
-_ENCODER: Final = json.JSONEncoder(ensure_ascii=True, separators=(",", ":"), default=str)
 _STANDARD: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName", "fields"}
 
 
@@ -140,7 +139,7 @@ class JsonFormatter(logging.Formatter):
             line[f"{name}_" if name in _FIXED else name] = plain
         if record.exc_info and record.exc_info[0] is not None:
             line["traceback"] = redact(self.formatException(record.exc_info))[-8 * FIELD_CHARACTERS_MAX :]
-        return _ENCODER.encode(line)
+        return format_ascii_json(line)
 
 
 class _Surviving(logging.StreamHandler[Any]):

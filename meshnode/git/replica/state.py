@@ -7,7 +7,6 @@ A replica at generation 0 is being created or filled: it answers nothing and vot
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import pairwise
@@ -22,6 +21,7 @@ from meshnode.base.ids import (
     parse_repository_name,
     parse_round_id,
 )
+from meshnode.base.quick_json import format_indented_json
 from meshnode.core.decoding import Fields, decode
 from meshnode.core.formats import level_of
 from meshnode.core.refs import EMPTY_DIGEST, digest_after
@@ -179,7 +179,7 @@ def encode_state(state: ReplicaState) -> bytes:
         "is_deleted": state.is_deleted,
         "fork_parent": state.fork_parent,
     }
-    return json.dumps(raw, indent=1).encode() + b"\n"
+    return format_indented_json(raw) + b"\n"
 
 
 def decode_state(data: bytes, key: ReplicaKey) -> ReplicaState:
