@@ -62,6 +62,8 @@ def is_idle(change: Change) -> bool:
             return not os.path.lexists(change.path)
         case "create":
             return change.path.exists()
+        case "swap":
+            return not change.target.exists()
         case "write":
             return not change.data
         case _:

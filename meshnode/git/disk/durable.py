@@ -1,6 +1,6 @@
 """Every change that this adapter makes to its data directory: one function for each kind, and no other way.
 
-    create write truncate begin_sync sync sync_all rename link unlink make_directory remove_directory remove_tree by_git
+    create write truncate begin_sync sync sync_all rename swap link unlink make_directory remove_directory remove_tree by_git
 
 The rule: nothing else in `meshnode.git` changes a file or a name (`tests/adapters/git/disk/test_durable.py` reads the code).
 So whoever sees these calls has seen every state that a crash can leave on disk; what lies in a workshop is no state,
@@ -52,6 +52,9 @@ _SYNC_FILE_RANGE_WRITE: Final = 2
 _sync_file_range = ctypes.CDLL(None).sync_file_range
 _sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 _syncfs = ctypes.CDLL(None, use_errno=True).syncfs
+_AT_FDCWD: Final = -100
+_RENAME_EXCHANGE: Final = 2
+_renameat2 = getattr(ctypes.CDLL(None), "renameat2", None)
 
 _observer: Observer | None = None
 _UNOBSERVED: Final = nullcontext()
@@ -108,6 +111,16 @@ def rename(source: Place, target: Place) -> None:
     """Give a file or directory another name, in place of what has it."""
     with _seen("rename", source, target):
         os.rename(source, target)
+
+
+def swap(one: Place, other: Place) -> bool:
+    """Have two files change names at once; False, and nothing is done, where one is missing or the system cannot.
+
+    A rename in the place of a file has ext4 write the bytes out there and then (`auto_da_alloc`); this does not.
+    """
+    with _seen("swap", one, other):
+        names = _AT_FDCWD, os.fsencode(one), _AT_FDCWD, os.fsencode(other)
+        return _renameat2 is not None and not _renameat2(*names, _RENAME_EXCHANGE)
 
 
 def link(source: Place, target: Place) -> None:

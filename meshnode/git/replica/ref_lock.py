@@ -46,9 +46,13 @@ class RefLock:
         self._is_held = False
 
     def put(self, data: bytes) -> None:
-        """`write` and `replace` for what is durable in the redo log."""
+        """`write` and `replace` for what is durable in the redo log, and need not go to the disk before its checkpoint."""
         durable.write(self._descriptor, self._path, data)
-        self.replace()
+        if durable.swap(self._path, self._locked):
+            durable.unlink(self._path)
+            self._is_held = False
+        else:
+            self.replace()
 
     def release(self) -> None:
         """Leave no lock behind."""

@@ -192,6 +192,17 @@ async def test_what_a_full_disk_did_not_take_is_kept_in_the_log_until_there_is_r
     assert node.log() == []
 
 
+async def test_a_reference_moves_by_a_swap_and_who_has_the_old_file_keeps_its_value(node: Node, tmp_path: Path):
+    await node.push()
+    before = node.tip
+    os.link(node.path / MAIN, tmp_path / "kept")
+    node.changes.clear()
+    await node.push()
+    assert [one.kind for one in node.changes if one.path.name == "main.lock"] == ["create", "write", "swap", "unlink"]
+    assert (tmp_path / "kept").read_text() == f"{before}\n"
+    await node.check(2)
+
+
 @pytest.mark.parametrize("number", [errno.EMFILE, errno.ENOMEM, errno.EACCES, errno.EROFS])
 async def test_a_vote_is_not_given_up_for_what_keeps_its_files_from_being_written_for_a_while(node: Node, number):
     await node.push()
