@@ -178,7 +178,7 @@ class SqliteCatalog:
                 watch.is_woken.set()
 
     def _find_concerned(self) -> list[_Watch]:
-        """The resting watches below whose prefix something has changed; all where that cannot be told. The others move on."""
+        """The resting watches below whose prefix something may have changed; all where that cannot be told. The others move on."""
         watches = [watch for watch in self._resting if not watch.is_woken.is_set()]
         try:
             changes = self._at_once.changes(min(watch.revision for watch in watches)) if watches else None
@@ -186,11 +186,9 @@ class SqliteCatalog:
             return watches
         if changes is None or changes.is_gap or changes.has_ended_lease or not changes.is_whole:
             return watches
-        concerned = []
+        concerned, keys = [], "".join([f"\0{key}" for _, key in changes.keys])
         for watch in watches:
-            if watch.revision > changes.revision or any(
-                at > watch.revision and key.startswith(watch.prefix) for at, key in changes.keys
-            ):
+            if watch.revision > changes.revision or (watch.revision < changes.revision and f"\0{watch.prefix}" in keys):
                 concerned.append(watch)
             else:
                 watch.revision = changes.revision

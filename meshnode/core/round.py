@@ -140,7 +140,7 @@ class Round:
     @property
     def key(self) -> ReplicaKey:
         """The replica this round writes to."""
-        return ReplicaKey(self.home, self.repository)
+        return tuple.__new__(ReplicaKey, (self.home, self.repository))  # asked sixty times for a write
 
     @property
     def parent_key(self) -> ReplicaKey | None:

@@ -20,7 +20,7 @@ from meshnode.core.partition import decode_partition
 from meshnode.core.record import Record, decode_record, encode_record
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.layout import Layout
-from meshnode.git.replica.history import History, _format_line
+from meshnode.git.replica.history import History, format_line
 from meshnode.git.replica.last_run import LastRunNotes
 from meshnode.git.replica.state import decode_state, encode_state
 from meshnode.ports import Put
@@ -101,7 +101,7 @@ def _write_replicas(layout: Layout, template: Record, copies: Sequence[Record]) 
         key = ReplicaKey(one.home, one.repository)
         own_state = replace(state, key=key, name=one.name)
         (target / "mesh/state.json").write_bytes(encode_state(own_state))
-        (target / "mesh/history").write_bytes(_format_line(_round_of(created, one)))
+        (target / "mesh/history").write_bytes(format_line(_round_of(created, one)))
 
 
 def _round_of(created: Round, record: Record) -> Round:

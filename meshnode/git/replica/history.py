@@ -50,7 +50,7 @@ class History:
             try:
                 if end != os.fstat(descriptor).st_size:
                     durable.truncate(descriptor, self._path, end)
-                durable.write(descriptor, self._path, _format_line(round_, encoded), end)
+                durable.write(descriptor, self._path, format_line(round_, encoded), end)
                 durable.sync(descriptor, self._path)
             except OSError:
                 durable.truncate(descriptor, self._path, end)
@@ -62,18 +62,19 @@ class History:
         if self.may_be_rewritten(round_):
             self._compact(round_.generation)
 
-    def may_be_rewritten(self, round_: Round) -> bool:
+    @staticmethod
+    def may_be_rewritten(round_: Round) -> bool:
         """Whether `append` looks at the file's length after this round."""
         return round_.generation % _CHECK_EVERY == 0
 
-    def next_line(self, round_: Round, encoded: bytes, *, is_first: bool) -> tuple[bytes, int]:
-        """What `append` would write, and where."""
-        return _format_line(round_, encoded), 0 if is_first else self._read_tail()[0]
+    def end(self) -> int:
+        """Where `append` would write."""
+        return self._read_tail()[0]
 
     def rewrite(self, rounds: Sequence[Round]) -> None:
         """Hold these rounds and no others, durably: what was here before does not lead to what comes next."""
         if rounds:
-            write_durable(self._path, b"".join(map(_format_line, rounds)))
+            write_durable(self._path, b"".join(map(format_line, rounds)))
         elif self._path.exists():
             durable.unlink(self._path)
             sync_directory(self._path.parent)
@@ -173,7 +174,8 @@ class History:
         return lines
 
 
-def _format_line(round_: Round, encoded: bytes = b"") -> bytes:
+def format_line(round_: Round, encoded: bytes = b"") -> bytes:
+    """A round as the file has it; `encoded` is its JSON, where that is at hand."""
     body = encoded or encode_round(round_)
     return _checksum(body) + b" " + body + b"\n"
 

@@ -22,6 +22,7 @@ from meshnode.git.disk.layout import DIRECTORIES, skeleton_files
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.disk.redo_files import STATE
 from meshnode.git.disk.threads import Batches
+from meshnode.git.replica.history import History, format_line
 from meshnode.git.replica.journal import HASH_BYTES, JournalRecord, format_record, parse_record
 from meshnode.git.replica.loose_refs import are_in, lock_at_start
 from meshnode.git.replica.packed_edits import EDITS_MIN
@@ -86,7 +87,8 @@ class SmallSteps:
             locks = {} if is_new else lock_at_start(held, self._layout.repository(key), round_.edits)
             if locks is None:
                 return False
-            history = FileState(_HISTORY, *self._replicas.history(key).next_line(round_, encoded, is_first=is_new))
+            end = 0 if is_new else self._replicas.history(key).end()
+            history = FileState(_HISTORY, format_line(round_, encoded), end)
             files += [*_plan_refs(round_.edits), history, FileState(f"{kept}.json", None)]
             yield from self._redo.write(key, files, {name: lock.put for name, lock in locks.items()})
         return True
@@ -96,7 +98,7 @@ class SmallSteps:
         if len(round_.edits) >= EDITS_MIN or round_.inherited or not self._redo.is_open():
             return False
         is_plain = all(edit.name == HEAD or (round_.has_pack and _is_plain(edit)) for edit in round_.edits)
-        return is_plain and not self._replicas.history(round_.key).may_be_rewritten(round_)
+        return is_plain and not History.may_be_rewritten(round_)
 
     def _plan_journal(self, round_: Round) -> list[FileState]:
         """The files of a round in the journal; none where it is not for the log."""
