@@ -9,6 +9,7 @@ import pytest
 from meshnode.base.errors import MeshError, Overloaded
 from meshnode.core.refs import EMPTY_DIGEST, RefEdit
 from meshnode.core.repair import REPLAYED_ROUNDS_MAX
+from meshnode.engine.ground.activity import BUSY_WRITES
 from meshnode.git.replica.stores import APPLY_OBJECTS, APPLY_REFS, PREPARE_JOURNAL, PREPARE_OBJECTS
 from meshnode.ports import MissedRounds, RefChange
 from tests.sim.memory_cluster import MAIN, MemoryCluster
@@ -106,5 +107,19 @@ def test_a_replay_that_the_disk_breaks_off_is_taken_up_again(failing, error):
         cluster.nodes["n3"].step = step
         assert await heal(cluster) == 0
         assert not errors
+
+    play(story)
+
+
+def test_a_node_that_many_replicas_catch_up_from_is_busy_and_serves_no_user():
+    async def story(cluster):
+        await miss_two(cluster)
+        key, source = (await cluster.record(NAME)).key, cluster.engine("n1")
+        await cluster.clock.sleep(10_000)
+        for _ in range(BUSY_WRITES):
+            assert not source.activity.is_busy()
+            await source.participant.missed(key, 2)
+        assert source.activity.is_busy()
+        assert not source.activity.serves_users()
 
     play(story)

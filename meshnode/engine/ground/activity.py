@@ -30,7 +30,8 @@ class NodeActivity:
         self._is_started = False
         self._is_stopping = False
         self._resting_since_ms: int | None = None
-        self._written_ms: deque[int] = deque(maxlen=BUSY_WRITES)
+        self._worked_ms: deque[int] = deque(maxlen=BUSY_WRITES)
+        self._written_ms: int | None = None
         self._read_ms: int | None = None
         self._counters: list[Callable[[], int]] = []
         self._work_counters: list[Callable[[], int]] = []
@@ -119,11 +120,16 @@ class NodeActivity:
 
     def note_write(self) -> None:
         """Note that this node takes part in a write just now."""
-        self._written_ms.append(self._clock.monotonic_ms())
+        self._written_ms = self._clock.monotonic_ms()
+        self._worked_ms.append(self._written_ms)
+
+    def note_catch_up(self) -> None:
+        """Note that another node asks for writes that it has missed: as urgent as they were, though no user waits."""
+        self._worked_ms.append(self._clock.monotonic_ms())
 
     def has_written_within(self, time_ms: int) -> bool:
         """Whether it did so lately."""
-        return bool(self._written_ms) and self._clock.monotonic_ms() - self._written_ms[-1] < time_ms
+        return self._written_ms is not None and self._clock.monotonic_ms() - self._written_ms < time_ms
 
     def note_read(self) -> None:
         """Note that a replica is opened for a read just now."""
@@ -135,8 +141,8 @@ class NodeActivity:
         return has_read or self.has_written_within(SERVING_MS)
 
     def is_busy(self) -> bool:
-        """Whether it took part in `BUSY_WRITES` within the last second."""
-        return len(self._written_ms) == BUSY_WRITES and self._clock.monotonic_ms() - self._written_ms[0] < 1_000
+        """Whether it took part in `BUSY_WRITES` within the last second, catch-ups of others counted."""
+        return len(self._worked_ms) == BUSY_WRITES and self._clock.monotonic_ms() - self._worked_ms[0] < 1_000
 
     def note_repair(self, progress: RepairProgress) -> None:
         """Show a repair's progress."""

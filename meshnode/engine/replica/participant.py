@@ -309,6 +309,7 @@ class Participant:
 
     async def missed(self, key: ReplicaKey, after: Generation) -> MissedRounds:
         """`history`, with the packs of a few small rounds."""
+        self._replicas.activity.note_catch_up()
         rounds = await self.history(key, after)
         pushes = [one for one in rounds if one.has_pack] if is_replayable(rounds) else []
         try:
