@@ -195,7 +195,7 @@ class ReplicationSettings:
     lease_ms: int = 3_000
     """Life of a node's liveness lease."""
     repair_slots: int = 4
-    """Repairs at once on this node."""
+    """Repairs at once on this node. After a start, four times as many that fetch nothing may run beside them."""
     repair_sweep_ms: int = 2_000
     """How often a node looks for repositories to repair, besides being told."""
     history_rounds: int = 1_000

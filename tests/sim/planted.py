@@ -267,7 +267,7 @@ def _rejoin_unfilled(engine: NodeEngine) -> None:
     """Takes itself off the list where it was to fetch what it missed."""
     repairer = engine.repairer
 
-    async def fetch(key: ReplicaKey, *_: object) -> None:
+    async def fetch(key: ReplicaKey, *_: object, **__: object) -> None:
         at = await engine.records.read(key)
         assert at.record is not None
         await repairer._replace(at, record_rejoined(at.record, engine.own))

@@ -15,11 +15,11 @@ SEEDS_MAX: Final = 250
 """Most bugs fall within ten seeds, the rarest within 180."""
 CAUGHT_AT: Final = {
     "count a learner's vote": 64,
-    "count a read replica's vote": 1,
+    "count a read replica's vote": 11,
     "answer at a read replica wherever it stands": 84,
-    "publish whatever is configured by now": 173,
+    "publish whatever is configured by now": 143,
     "publish over a fence": 258,
-    "drop an old round without a fence": 58,
+    "drop an old round without a fence": 98,
     "vote without the base": 8,
     "apply without the base": 8,
     "serve without looking at the disk first": 3,
@@ -29,7 +29,7 @@ CAUGHT_AT: Final = {
     "believe in a joining node before it is listed": 164,
     "switch to a node while it is listed": 123,
     "drop a copy before the switch": 2,
-    "leave forks behind": 164,
+    "leave forks behind": 11,
     "apply half a shared round": CROWDS_FROM + 1,
     "write what was refused beside others": CROWDS_FROM + 1,
     "mix up the request keys of a shared round": CROWDS_FROM + 1,

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import replace
 
 import pytest
 
 from meshnode.base.errors import MeshError, Overloaded
+from meshnode.config import ReplicationSettings
 from meshnode.core.refs import EMPTY_DIGEST, RefEdit
 from meshnode.core.repair import REPLAYED_ROUNDS_MAX
 from meshnode.engine.ground.activity import BUSY_WRITES
@@ -121,5 +123,40 @@ def test_a_node_that_many_replicas_catch_up_from_is_busy_and_serves_no_user():
             await source.participant.missed(key, 2)
         assert source.activity.is_busy()
         assert not source.activity.serves_users()
+
+    play(story)
+
+
+def test_replays_wait_for_no_fetch_and_fetches_keep_to_their_slots():
+    async def story(cluster):
+        slots = ReplicationSettings().repair_slots
+        names = [f"large/r{number}" for number in range(3 * slots)]
+        for name in names:
+            await cluster.create("n1", name)
+            await cluster.wait_until_consistent(name)
+        await miss_two(cluster)
+        for name in names:
+            await push(cluster, "n1", name, [(MAIN, "", A)])
+        fetches, is_free = [], asyncio.Event()
+
+        class Slow(Source):
+            async def fetch_objects(self, key, wants, haves):
+                chunks = super().fetch_objects(key, wants, haves)
+                await is_free.wait()
+                async for chunk in chunks:
+                    yield chunk
+
+        def only_small(missed):
+            return missed if missed.rounds[0].name == NAME else MissedRounds(missed.rounds, {})
+
+        for node in ("n1", "n2"):
+            cluster.replications[node] = Slow(cluster.replications[node], fetches, only_small)
+        await cluster.restart("n3")
+        await cluster.clock.sleep(1_000)
+        assert not (await cluster.record(NAME)).inconsistent
+        assert len(fetches) == slots
+        is_free.set()
+        for name in names:
+            await cluster.wait_until_consistent(name)
 
     play(story)

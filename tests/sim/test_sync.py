@@ -35,10 +35,12 @@ async def generations_known(cluster: MemoryCluster) -> list[int]:
     return [one.generation for one in cluster.nodes[NodeId("n3")].disk.replicas[record.key].history]
 
 
-@pytest.mark.parametrize(("has_history", "calls"), [(True, [4]), (False, [4, 0])])
+@pytest.mark.parametrize(("has_history", "calls"), [(True, [4, 4]), (False, [4, 4, 0])])
 def test_a_replica_that_catches_up_asks_only_for_rounds_that_it_does_not_know(
     monkeypatch: pytest.MonkeyPatch, has_history: bool, calls: list[int]
 ) -> None:
+    """For those that it missed twice: in the hope of a replay, and when it may fetch."""
+
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
         await write(cluster, range(1, 4))

@@ -26,7 +26,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.catalog_age import Line
 from meshnode.core.partition import Partition
 from meshnode.core.record import Record, RepositoryState, consistent_nodes
-from meshnode.core.repair import matches
+from meshnode.core.repair import REPLAYED_ROUNDS_MAX, matches
 from meshnode.core.round import ReplicaKey
 from meshnode.core.scrub import may_be_taken_out
 from meshnode.engine.ground.activity import NodeActivity
@@ -160,8 +160,17 @@ class FirstLook:
             await self.repairer.exclude(key, "listed, and no replica at start")
         else:
             is_excluded = False
-        self.repairs.enqueue(key, "start", len(partition.replicas) - len(record.inconsistent))
+        is_close = not is_excluded and await self._is_close(key, record)
+        self.repairs.enqueue(key, "start", len(partition.replicas) - len(record.inconsistent), is_close=is_close)
         return is_excluded
+
+    async def _is_close(self, key: ReplicaKey, record: Record) -> bool:
+        """Whether the replica has missed so few writes that a replay may do."""
+        try:
+            state = await self.replicas.disk.store.load(key)
+        except MeshError:
+            return False
+        return state is not None and record.generation - state.generation <= REPLAYED_ROUNDS_MAX
 
     async def _check_age(self, key: ReplicaKey, record: Record) -> None:
         """Check that the record is not older than the replica: then the catalog is, and the replica is the better one."""

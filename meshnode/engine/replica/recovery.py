@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Container, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
@@ -81,16 +81,22 @@ class Recovery:
         else:
             await self._look_at_everything()
 
-    async def _look_at_others(self, keys: Iterable[ReplicaKey], missed: Container[ReplicaKey]) -> None:
-        """One after the other, without a rest where they have `missed` writes. The sweep would come to them too, but much later."""
+    async def _look_at_others(self, keys: Sequence[ReplicaKey], missed: Container[ReplicaKey]) -> None:
+        """A few at a time where they have `missed` writes, then the rest at leisure. The sweep would come to them too, but much later."""
+        urgent = [key for key in keys if key in missed]
+        for start in range(0, len(urgent), PAGE):
+            await self._each(urgent[start : start + PAGE], self._try_look)
         for key in keys:
-            since_ms = self.site.clock.monotonic_ms()
-            try:
-                await self._retrying(partial(self.first_use.ready, key))
-            except MeshError as error:
-                log.info("first_look_postponed", extra={"repository": key.repository, "error": str(error)})
             if key not in missed:
+                since_ms = self.site.clock.monotonic_ms()
+                await self._try_look(key)
                 await rest(self.site.clock, REST_FACTOR, since_ms=since_ms)
+
+    async def _try_look(self, key: ReplicaKey) -> None:
+        try:
+            await self._retrying(partial(self.first_use.ready, key))
+        except MeshError as error:
+            log.info("first_look_postponed", extra={"repository": key.repository, "error": str(error)})
 
     async def _may_look_later(self, last: LastRun) -> bool:
         """Whether replicas that nothing happened to may wait."""

@@ -4,6 +4,9 @@
     --> engine/replica/repairer.py --> done, or again after a pause
 
 A replica is in the queue once and under repair once; who asks for it meanwhile has it looked at again afterwards.
+
+Those that a start finds a few writes behind have a queue and slots of their own, in which nothing is fetched: they wait for no large
+transfer, and share their syncs. One that needs a fetch after all joins the others.
 """
 
 from __future__ import annotations
@@ -11,6 +14,8 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from meshnode.base.errors import (
@@ -28,13 +33,23 @@ from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.queued_semaphore import QueuedSemaphore
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.repairer import Repairer
+from meshnode.engine.replica.sync import NeedsFetch
 
 log = logging.getLogger("meshnode.engine")
 
 RETRY_MS: Final = (250, 500, 1_000, 2_000, 5_000, 10_000)
 """Pauses after turns that failed or found no source."""
+REPLAYS_PER_SLOT: Final = 4
 _LOOK_MS: Final = 20
 """Time between two looks whether everything has had its turn."""
+
+
+class _Line:
+    """Replicas that wait for one kind of slot, by priority and then in the order of their coming."""
+
+    def __init__(self, places: Callable[[], int]) -> None:
+        self.queue: asyncio.PriorityQueue[tuple[int, int, ReplicaKey]] = asyncio.PriorityQueue()
+        self.slots = QueuedSemaphore(places=places, queue_max=lambda: 1, limit="replication.repair_slots")
 
 
 class RepairQueue:
@@ -54,11 +69,9 @@ class RepairQueue:
         self._supervisor = site.supervisor
         self._settings = settings
         self._meter = site.meter
-        self._queue: asyncio.PriorityQueue[tuple[int, int, ReplicaKey]] = asyncio.PriorityQueue()
+        self._fetches = _Line(lambda: settings.repair_slots)
+        self._replays = _Line(lambda: REPLAYS_PER_SLOT * settings.repair_slots)
         self._order = itertools.count()
-        self._slots = QueuedSemaphore(
-            places=lambda: settings.repair_slots, queue_max=lambda: 1, limit="replication.repair_slots"
-        )
         self._queued: dict[ReplicaKey, str] = {}
         self._running: set[ReplicaKey] = set()
         self._again: set[ReplicaKey] = set()
@@ -66,15 +79,18 @@ class RepairQueue:
         self._resting: set[ReplicaKey] = set()
         """Replicas whose own disk kept them from being repaired, until their next try."""
 
-    def enqueue(self, key: ReplicaKey, reason: str, priority: int = 1) -> None:
-        """Have a replica compared with its record; `priority` is the number of its consistent replicas."""
+    def enqueue(self, key: ReplicaKey, reason: str, priority: int = 1, *, is_close: bool = False) -> None:
+        """Have a replica compared with its record; `priority` is the number of its consistent replicas.
+
+        `is_close`: it has missed so few writes that a replay may do.
+        """
         if key in self._resting:
             return  # its next try comes; until then each would fetch for nothing
         if key in self._running:
             self._again.add(key)
         elif key not in self._queued:
             self._queued[key] = reason
-            self._queue.put_nowait((priority, next(self._order), key))
+            (self._replays if is_close else self._fetches).queue.put_nowait((priority, next(self._order), key))
 
     def is_waiting(self, key: ReplicaKey) -> bool:
         """Whether asking for the replica's repair would change nothing now: it is in the queue, or on hold."""
@@ -86,7 +102,8 @@ class RepairQueue:
 
     def start(self) -> None:
         """Start to take repairs from the queue."""
-        self._supervisor.keep("repair-queue", self._work_forever)
+        self._supervisor.keep("repair-queue", partial(self._work_forever, self._fetches))
+        self._supervisor.keep("repair-queue-replays", partial(self._work_forever, self._replays))
 
     async def finish_turns(self, time_ms: int) -> None:
         """Return when every replica that was asked for has had its turn, at the latest after `time_ms`."""
@@ -96,28 +113,33 @@ class RepairQueue:
 
     # ------------------------------------------------------------ turns
 
-    async def _work_forever(self) -> None:
+    async def _work_forever(self, line: _Line) -> None:
         """Start a repair whenever one is queued and a slot is free; the slot first, so that the order is the last."""
         while True:
-            await self._slots.acquire()
-            _, _, key = await self._queue.get()
+            await line.slots.acquire()
+            priority, _, key = await line.queue.get()
             self._running.add(key)
-            self._supervisor.spawn("repair", self._work(key, self._queued.pop(key)))
+            self._supervisor.spawn("repair", self._work(line, key, self._queued.pop(key), priority))
 
-    async def _work(self, key: ReplicaKey, reason: str) -> None:
+    async def _work(self, line: _Line, key: ReplicaKey, reason: str, priority: int) -> None:
+        needs_fetch = False
         try:
-            await self._turn(key, reason)
+            await self._turn(key, reason, may_fetch=line is self._fetches)
+        except NeedsFetch:
+            needs_fetch = True
         finally:
-            self._slots.release()
+            line.slots.release()
             self._running.discard(key)
             self._activity.note_repair_over(key)
+        if needs_fetch:
+            self.enqueue(key, reason, priority)
         if key in self._again:
             self._again.discard(key)
             self.enqueue(key, "asked again while it was repaired")
 
-    async def _turn(self, key: ReplicaKey, reason: str) -> None:
+    async def _turn(self, key: ReplicaKey, reason: str, *, may_fetch: bool) -> None:
         try:
-            is_done = await self._repairer.repair(key, reason)
+            is_done = await self._repairer.repair(key, reason, may_fetch=may_fetch)
         except (CatalogUnavailable, OutcomeUnknown, PeerUnavailable, ReplicaBehind, RepositoryNotFound) as error:
             self._meter.count_repair("postponed")
             log.info("repair_postponed", extra={"repository": key.repository, "reason": reason, "error": str(error)})

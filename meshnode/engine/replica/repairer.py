@@ -89,8 +89,8 @@ class Repairer:
         self._on_left = on_left
         self._meter = site.meter
 
-    async def repair(self, key: ReplicaKey, reason: str) -> bool:
-        """Walk the steps for one replica; False means: try again later."""
+    async def repair(self, key: ReplicaKey, reason: str, *, may_fetch: bool = True) -> bool:
+        """Walk the steps for one replica; False means: try again later. Raises NeedsFetch, unless it `may_fetch`."""
         await self._replicas.ready(key)
         for _ in range(STEPS_MAX):
             if self._activity.is_damaged(key):
@@ -142,7 +142,7 @@ class Repairer:
                     self._show(key, plan.sources[0], f"repairing: {plan.reason}")
                     log.info("repair_step", extra={"repository": key.repository, "reason": reason, "plan": plan.reason})
                     try:
-                        await self._fetch(key, at.record, state, plan.sources)
+                        await self._fetch(key, at.record, state, plan.sources, may_fetch=may_fetch)
                     except NotWholeError as damage:
                         self._on_damaged(key, str(damage))
                         raise ReplicaBehind(REPLACED, node=self._own) from damage
@@ -261,15 +261,22 @@ class Repairer:
         return now is not None and is_on_line(now, state.generation, state.round_id)
 
     async def _fetch(
-        self, key: ReplicaKey, record: Record, state: ReplicaState | None, sources: tuple[NodeId, ...]
+        self,
+        key: ReplicaKey,
+        record: Record,
+        state: ReplicaState | None,
+        sources: tuple[NodeId, ...],
+        *,
+        may_fetch: bool,
     ) -> None:
         if record.state is RepositoryState.DELETED:
             await self._synchroniser.bury(key, record)
             return
         error: MeshError | None = None
+        run = self._synchroniser.run if may_fetch else self._synchroniser.run_without_fetch
         for source in sources:
             try:
-                await self._synchroniser.run(key, source, state, partial(self._show, key, source))
+                await run(key, source, state, partial(self._show, key, source))
             except (PeerUnavailable, ReplicaBehind, RepositoryNotFound, NotFound, Corrupt) as failure:
                 log.info("repair_source_failed", extra={"peer": source, "error": str(failure)})
                 if isinstance(failure, PeerUnavailable):

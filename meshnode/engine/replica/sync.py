@@ -28,7 +28,7 @@ from meshnode.engine.ground.meter import Meter
 from meshnode.engine.replica.pace import FillPace
 from meshnode.engine.replica.replay import replay
 from meshnode.engine.replica.replicas import Replicas, position_of
-from meshnode.ports import Entropy, PackIngest, Peers, RefsSnapshot, ReplicaState
+from meshnode.ports import Entropy, MissedRounds, PackIngest, Peers, RefsSnapshot, ReplicaState
 
 log = logging.getLogger("meshnode.engine")
 
@@ -53,6 +53,10 @@ class _Goal:
 
 class NotWholeError(Exception):
     """This replica's references lead to objects that are not here: nothing can be built upon it."""
+
+
+class NeedsFetch(Exception):
+    """Rounds alone do not bring this replica any further."""
 
 
 @dataclass(kw_only=True)
@@ -80,6 +84,14 @@ class Synchroniser:
         async with self.pace.turn(key) if state is None else nullcontext():
             await self._full_sync(key, source, on_phase)
 
+    async def run_without_fetch(
+        self, key: ReplicaKey, source: NodeId, state: ReplicaState | None, on_phase: Callable[[str], None]
+    ) -> None:
+        """`run`, as far as the journal and a replay go. Raises the same, and NeedsFetch."""
+        missed = await self._read_missed(key, source, state, on_phase) if state and state.generation else None
+        if missed is None or not await self._apply_missed(key, source, missed):
+            raise NeedsFetch
+
     async def bury(self, key: ReplicaKey, record: Record) -> None:
         """Make the replica the tombstone that the record says."""
         async with self.replicas.locks.hold(key):
@@ -96,25 +108,36 @@ class Synchroniser:
             )
             await self.replicas.disk.store.replace(tombstone, {}, None)
 
+    async def _read_missed(
+        self, key: ReplicaKey, source: NodeId, state: ReplicaState, on_phase: Callable[[str], None]
+    ) -> MissedRounds | None:
+        """The rounds that lead on from where the replica stands; None where the source has none, or they delete it."""
+        on_phase("repairing: reading missed writes")
+        missed = await self.peers.missed(source, key, state.generation)
+        is_deleted = any(step.kind is WriteKind.DELETE for step in missed.rounds)
+        return missed if is_connected_history(position_of(state), missed.rounds) and not is_deleted else None
+
+    async def _apply_missed(self, key: ReplicaKey, source: NodeId, missed: MissedRounds) -> bool:
+        """Apply what the journal holds of them, or else what can be replayed; whether that was anything."""
+        with _own_damage():
+            if await self.replicas.apply_published(key, missed.rounds):
+                return True
+            count = await replay(self.replicas, missed)
+        if count:
+            log.info(
+                "catch_up", extra={"repository": key.repository, "peer": source, "rounds": count, "replayed": True}
+            )
+        return count > 0
+
     async def _catch_up(
         self, key: ReplicaKey, source: NodeId, state: ReplicaState, on_phase: Callable[[str], None]
     ) -> bool:
-        on_phase("repairing: reading missed writes")
-        missed = await self.peers.missed(source, key, state.generation)
+        missed = await self._read_missed(key, source, state, on_phase)
+        if missed is None:
+            return False
+        if await self._apply_missed(key, source, missed):
+            return True
         history = missed.rounds
-        if not is_connected_history(position_of(state), history):
-            return False
-        if any(step.kind is WriteKind.DELETE for step in history):
-            return False
-        with _own_damage():
-            if await self.replicas.apply_published(key, history):
-                return True
-            if replayed := await replay(self.replicas, missed):
-                log.info(
-                    "catch_up",
-                    extra={"repository": key.repository, "peer": source, "rounds": replayed, "replayed": True},
-                )
-                return True
         local = await self._local_snapshot(key)
         if local is None:
             return False
