@@ -416,6 +416,13 @@ def _mix_up_request_keys(engine: NodeEngine) -> None:
     shared._make_round = make_round  # type: ignore[method-assign]
 
 
+def _inherit_without_branches(engine: NodeEngine) -> None:
+    """Gives a fork its parent's HEAD and nothing else."""
+    store = engine.replicas.disk.store._inner
+    right = store._inherit
+    store._inherit = lambda round_: {name: value for name, value in right(round_).items() if name == "HEAD"}
+
+
 BUGS: dict[str, Plant] = {
     "publish before the votes": _with_machine(_PublishesEarly),
     "forget to exclude a laggard": _with_machine(_ForgetsLaggards),
@@ -440,6 +447,7 @@ BUGS: dict[str, Plant] = {
     "switch to a node while it is listed": _switch_while_listed,
     "drop a copy before the switch": _drop_before_the_switch,
     "leave forks behind": _leave_forks_behind,
+    "inherit without the branches": _inherit_without_branches,
     "apply half a shared round": _apply_half_a_shared_round,
     "write what was refused beside others": _write_what_was_refused,
     "mix up the request keys of a shared round": _mix_up_request_keys,
