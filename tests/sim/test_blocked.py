@@ -149,6 +149,23 @@ def test_a_push_goes_to_the_next_leader_though_the_first_is_heard_from_all_the_t
     play(story)
 
 
+@pytest.mark.parametrize(("stall_ms", "answer"), [(2_500, "ok"), (60_000, "ng")])
+def test_a_push_outlasts_a_short_stall_of_all_disks_and_is_refused_in_a_long_one(stall_ms: int, answer: str) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        stores = [block(cluster, node, None) for node in cluster.nodes]
+        await cluster.set_ref("n1", NAME, B)
+        for store in stores:
+            asyncio.get_running_loop().call_later(stall_ms / 1_000, store.is_free.set)
+        began_ms = cluster.clock.monotonic_ms()
+        assert f"{answer} {MAIN}" in await push_by(cluster, "n1", B, C)
+        assert cluster.clock.monotonic_ms() - began_ms < 5_000
+        await cluster.clock.sleep(stall_ms)
+        await cluster.wait_until_consistent(NAME)
+        assert await cluster.read("n1", NAME) == {"ok": C, "ng": B}[answer]
+
+    play(story)
+
+
 def test_what_a_leader_has_lost_is_not_called_the_clients_fault() -> None:
     async def story(cluster: MemoryCluster) -> None:
         first = (await leaders(cluster))[0]

@@ -155,8 +155,8 @@ def test_after_three_leaders_git_is_told_what_happened() -> None:
         assert f"{GONE} (node=n9)" in report
         assert len(leaders.asked) == 3
         assert await cluster.read("n1", NAME) is None
-        report, leaders = await push_elsewhere(cluster, [(MAIN, "", A)], unable, unable, unable, front="n5")
-        assert report == "ng: cannot lead"
+        report, leaders = await push_elsewhere(cluster, [(MAIN, "", A)], *[unable] * 10, front="n5")
+        assert report == "ng: cannot lead", "leaders that are behind are asked for three seconds"
 
     play_on_five(story)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
@@ -170,7 +170,7 @@ class GitTransport:
         self,
         request: TransportRequest,
         body: AsyncIterator[bytes],
-        asked: Collection[NodeId] = (),
+        asked: Sequence[NodeId] = (),
         *,
         awaited: PushOutcome | None = None,
     ) -> TransportReply:
@@ -179,7 +179,7 @@ class GitTransport:
         nodes, known = ([self.site.own], None) if request.is_forwarded else await self.router.leaders(request.name)
         if awaited and self._is_better_here(request, known, awaited):
             nodes.sort(key=lambda node: node != self.site.own)
-        nodes.sort(key=lambda node: node in asked)
+        nodes.sort(key=asked.count)
         small = b"".join([data async for data in body]) if request.is_small else b""
         for node in nodes:
             try:

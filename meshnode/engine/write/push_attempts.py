@@ -15,8 +15,9 @@ call that was cancelled, the report is made here.
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
+from itertools import count
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -52,9 +53,9 @@ PAUSE_MS: Final = 500
 """Pause before the next attempt where too few replicas took part; one that missed a single write is repaired within
 it."""
 WAIT_MS: Final = 3_000
-"""How long a push is attempted again where too few replicas take part."""
+"""How long a push is attempted again where too few replicas take part, or each leader is behind: as when all disks stall."""
 
-Lead = Callable[[TransportRequest, AsyncIterator[bytes], Collection[NodeId]], Awaitable[TransportReply]]
+Lead = Callable[[TransportRequest, AsyncIterator[bytes], Sequence[NodeId]], Awaitable[TransportReply]]
 """Finds a leader for a push, among the nodes that were asked for it in vain only where there is no other."""
 
 
@@ -107,7 +108,7 @@ class PushAttempts:
     async def _run(self) -> AsyncGenerator[bytes, None]:
         """Keep-alives as they come, and a report once its leader has stood by it to the end."""
         report: list[bytes] = []
-        for attempt in range(1, ATTEMPTS_MAX + 1):
+        for attempt in count(1):
             report = []
             try:
                 async for data in self._reply.body:
@@ -123,8 +124,10 @@ class PushAttempts:
                     break
                 self._note(error)
                 await close(self._reply.body)
-                is_last = attempt == ATTEMPTS_MAX or not isinstance(error, AGAIN)
-                if is_last or not await self._ask_next(error):
+                are_all_asked = attempt >= ATTEMPTS_MAX
+                is_stalled = isinstance(error, ReplicaBehind) and self._unknown is None
+                is_last = not isinstance(error, AGAIN) or (are_all_asked and not is_stalled)
+                if is_last or not await self._ask_next(error, is_later=are_all_asked or isinstance(error, _TOO_FEW)):
                     if self._unknown is not None:
                         report = [await self._tell_unknown(self._unknown)]
                         self.outcome.is_unknown = True
@@ -144,11 +147,11 @@ class PushAttempts:
             self._unknown = self._unknown or error
             self._first = self._first or self._reply
 
-    async def _ask_next(self, error: MeshError) -> bool:
-        """Find another leader; False where there is none, or where the push cannot be sent again."""
+    async def _ask_next(self, error: MeshError, *, is_later: bool) -> bool:
+        """Find another leader, after a pause if it `is_later`; False where there is none, or where the push cannot be sent again."""
         if not await self._body.complete():
             return False
-        if isinstance(error, _TOO_FEW):
+        if is_later:
             if self._clock.monotonic_ms() - self._began_ms > WAIT_MS:
                 return False
             await self._clock.sleep(PAUSE_MS)
