@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import statistics
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -41,6 +41,8 @@ class Row:
     against: Series | None
     aim: str
     note: str = ""
+    stolen: float = 0.0
+    """Of the processor time that this machine wanted since the row before, the share that its host gave to others."""
 
     @property
     def ratio(self) -> float | None:
@@ -56,7 +58,14 @@ class Row:
             "ratio": self.ratio,
             "aim": self.aim,
             "note": self.note,
+            "stolen": self.stolen,
         }
+
+
+def _used_and_stolen() -> tuple[int, int]:
+    """Ticks of all processors so far. Source: proc_stat(5)."""
+    user, nice, system, _, _, hard, soft, stolen = map(int, Path("/proc/stat").read_text().split()[1:9])
+    return user + nice + system + hard + soft, stolen
 
 
 @dataclass
@@ -64,15 +73,19 @@ class Table:
     """Rows measured so far; each is printed as soon as it is there."""
 
     rows: list[Row] = field(default_factory=list)
+    _ticks: tuple[int, int] = field(default_factory=_used_and_stolen)
 
     def add(self, row: Row) -> None:
         """Take a row and print it."""
+        before, self._ticks = self._ticks, _used_and_stolen()
+        used, stolen = (now - then for now, then in zip(self._ticks, before, strict=True))
+        row = replace(row, stolen=stolen / max(1, used + stolen))
         self.rows.append(row)
         against = f"{row.against.name} {row.against.text()}" if row.against else "-"
         ratio = "-" if row.ratio is None else f"{row.ratio:.2f}x"
         print(
             f"  {row.what}\n    {row.ours.name} {row.ours.text()}   against {against}   ratio {ratio}   "
-            f"(aim: {row.aim}){'   ' + row.note if row.note else ''}",
+            f"(aim: {row.aim}; {row.stolen:.0%} stolen){'   ' + row.note if row.note else ''}",
             flush=True,
         )
 
