@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 import statistics
+import time
+from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
+from meshnode.engine.replica.upkeeper import AT_REST_MS
 from tests.bench.clients import seconds_of_git
 from tests.bench.measure import Row, Series, interleave, processor_s
 from tests.bench.push_load import PushLoad
 from tests.bench.run import Bench
 from tests.e2e.cluster import git
+
+REST_S = 2.2 * AT_REST_MS / 1_000
+"""By then a node has begun what it does when a flood of pushes is over."""
+HOUSEKEEPING_S = 600
 
 
 def measure(bench: Bench) -> None:
@@ -87,9 +95,31 @@ def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool
         if way != "http-backend":
             assert not load.failures, load.failures[0]
             spent.append((processor_s(pids) - before) / load.sent)
+        _wait_for_housekeeping(bench, quiet_s=0.2 if way == "http-backend" else REST_S)
         return seconds
 
     ours, other = interleave({way: partial(run, way) for way in ports}, rounds=bench.rounds(4))
     told = "; ".join(f"{way}: {loads[way].told()}" for way in ports)
     note = f"{told}; {1000 * statistics.median(spent):.1f} ms of processor time on all nodes"
     bench.table.add(Row(f"a small push of {writers} writers, {where}", ours, other, aim, note))
+
+
+def _wait_for_housekeeping(bench: Bench, *, quiet_s: float) -> None:
+    """Return when neither server has had git at work for a while: both tidy up behind their answers, in what would be the other's turn."""
+    began = busy = time.monotonic()
+    while time.monotonic() < busy + quiet_s:
+        assert time.monotonic() < began + HOUSEKEEPING_S, "housekeeping does not end"
+        if any(map(bench.cluster.git_processes, bench.cluster.numbers)) or _is_at_work(
+            bench.baseline.directory / "repositories"
+        ):
+            busy = time.monotonic()
+        time.sleep(0.1)
+
+
+def _is_at_work(repositories: Path) -> bool:
+    """Whether a process runs in one of the repositories: `git gc --auto` is nobody's child."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            if (process / "cwd").readlink().is_relative_to(repositories):
+                return True
+    return False
