@@ -123,12 +123,14 @@ class Stage:
             return [f"{NOT_DEAD} but ended with {status}: {_last_line(facts)}"]
         for fact in facts:
             ledger.note(fact)
+        # Whoever rebuilds a catalog comes before the start. A planted bug is known by what a start shows of it.
+        is_described = number % 2 and not self.planted
         if mode in CUTS:
             shutil.rmtree(self.data)
             self._left.rename(self.data)
-            if number % 2:  # whoever rebuilds a catalog comes before the start
+            if is_described:
                 describe_disk(self.data)
-        problems = [] if mode in CUTS and not number % 2 else look(self.data, ledger)
+        problems = [] if mode in CUTS and not is_described else look(self.data, ledger)
         worlds = [("", ledger)] + [(" (published later)", ledger.publishing(one)) for one in ledger.undecided()]
         if len(worlds) > 1:
             _copy(self.data, self._dead)
