@@ -17,7 +17,7 @@ from collections.abc import Collection, Sequence
 from enum import Enum
 from typing import Final
 
-from meshnode.base.ids import SYMBOLIC, NodeId, ObjectId, RefsDigest
+from meshnode.base.ids import SYMBOLIC, NodeId, ObjectId, RefsDigest, RefValue
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.participant import Position
 from meshnode.core.partition import Partition
@@ -107,4 +107,9 @@ def is_replayable(missed: Sequence[Round]) -> bool:
 
 def tips_of(round_: Round) -> list[ObjectId]:
     """The objects that a round makes references name."""
-    return sorted({ObjectId(edit.new) for edit in round_.edits if edit.new and not edit.new.startswith(SYMBOLIC)})
+    return oids_among([edit.new for edit in round_.edits if edit.new])
+
+
+def oids_among(values: Collection[RefValue]) -> list[ObjectId]:
+    """The objects that values of references name, each once and in order."""
+    return sorted({ObjectId(value) for value in values if not value.startswith(SYMBOLIC)})

@@ -8,24 +8,34 @@ replay with nothing changed by that round; `sync.py` fetches the rest, and finds
 
 from __future__ import annotations
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, ReplicaBehind
 from meshnode.core import participant as rules
 from meshnode.core.refs import digest_after
-from meshnode.core.repair import is_replayable, tips_of
-from meshnode.core.round import Round
+from meshnode.core.repair import is_replayable, oids_among, tips_of
+from meshnode.core.round import ReplicaKey, Round
 from meshnode.engine.replica.replicas import Replicas, position_of
 from meshnode.ports import MissedRounds
 
 
 async def replay(replicas: Replicas, missed: MissedRounds) -> int:
     """Apply published rounds from the first one on; how many that were. Raises as `ReplicaStore.prepare` and `apply`."""
-    if not is_replayable(missed.rounds):
+    if not is_replayable(missed.rounds) or (missed.packs and not await _has_tips(replicas, missed.rounds[0].key)):
         return 0
     for done, round_ in enumerate(missed.rounds):
         data = missed.packs.get(round_.round_id, b"")
         if round_.has_pack != bool(data) or not await replicas.run_to_end("replay", _take(replicas, round_, data)):
             return done
     return len(missed.rounds)
+
+
+async def _has_tips(replicas: Replicas, key: ReplicaKey) -> bool:
+    """Whether all that references name is here: a replica that has lost a pack must not rejoin."""
+    try:
+        values = (await replicas.disk.reader.snapshot(key)).refs.values()
+    except (ReplicaBehind, Corrupt):
+        return False
+    return not await replicas.disk.packs.missing(key, await in_background(len(values), oids_among, values))
 
 
 async def _take(replicas: Replicas, round_: Round, data: bytes) -> bool:

@@ -18,11 +18,11 @@ from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
-from meshnode.base.ids import SYMBOLIC, Generation, NodeId, ObjectId, RefName, RefValue, RoundId
+from meshnode.base.ids import Generation, NodeId, ObjectId, RefName, RefValue, RoundId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.record import Record
 from meshnode.core.refs import digest_of, refs_after
-from meshnode.core.repair import is_connected_history
+from meshnode.core.repair import is_connected_history, oids_among
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.meter import Meter
 from meshnode.engine.replica.pace import FillPace
@@ -204,12 +204,12 @@ class Synchroniser:
         if not wanted.is_deleted and await in_background(len(refs), digest_of, refs) != wanted.refs_digest:
             raise Corrupt("references and digest do not match", peer=source, generation=wanted.generation)
         disk = self.replicas.disk
-        tips = await in_background(len(goal.news), _oids, goal.news)
+        tips = await in_background(len(goal.news), oids_among, goal.news)
         missing = await self._find_missing(key, tips, has_references=local is not None)
         quarantine: RoundId | None = None
         if missing:
             known = () if local is None else local.refs.values()
-            haves = (await in_background(len(known), _oids, known))[:HAVES_MAX]
+            haves = (await in_background(len(known), oids_among, known))[:HAVES_MAX]
             with self.meter.repair_phase("fetch"):
                 quarantine = await self._fetch(key, source, wanted.object_format, missing, haves)
         is_replaced = False
@@ -323,7 +323,3 @@ def _refs_after_all(refs: Mapping[RefName, RefValue], history: Sequence[Round]) 
     for step in history:
         refs = refs_after(refs, step.edits)
     return refs
-
-
-def _oids(values: Collection[RefValue]) -> list[ObjectId]:
-    return sorted({ObjectId(str(value)) for value in values if not value.startswith(SYMBOLIC)})
