@@ -8,6 +8,7 @@ import threading
 from tests.e2e.cluster import git, list_refs
 from tests.e2e.history import SMALL, make_repository
 from tests.e2e.sidecar import running_sidecar
+from tests.e2e.waiting import wait_until
 
 REPOSITORIES = 8
 PUSHED = 2
@@ -24,6 +25,7 @@ def test_a_migration_that_is_killed_goes_on_and_loses_no_push(cluster, tmp_path,
         git("clone", "--quiet", "--mirror", str(source), str(root / f"{name}.git"))
     pushed: dict[str, list[str]] = {name: [] for name in names[:PUSHED]}
     """The last commit that was acknowledged, and those after it, of which nobody knows."""
+    acknowledged = set()
     is_over = threading.Event()
 
     def push_on(sidecar) -> None:
@@ -36,11 +38,13 @@ def test_a_migration_that_is_killed_goes_on_and_loses_no_push(cluster, tmp_path,
             done = git("push", "--quiet", "--force", sidecar.url(name), "HEAD:pushed", cwd=work, check=False)
             if done.returncode == 0:
                 pushed[name] = pushed[name][-1:]
+                acknowledged.add(name)
 
     with running_sidecar(root, tmp_path / "data", cluster.data) as sidecar:
         people = threading.Thread(target=push_on, args=(sidecar,))
         people.start()
         try:
+            wait_until(lambda: len(acknowledged) == PUSHED, deadline_s=120, what="each has a push to lose")
             sidecar.migrate("start", "--all", "--at-once", "2")
             for _ in range(KILLS):
                 sidecar.kill()
