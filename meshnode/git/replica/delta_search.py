@@ -1,11 +1,11 @@
 """Says how hard git looks for deltas when it combines a replica's packs: as hard as that paid the last time.
 
-    few objects                              no search
     the last search saved next to nothing    each object is tried against one other, which shows when that changes
     else                                     against four
 
 The search is four fifths of a combination. Edited text shrinks by it; what is generated anew, compressed or encrypted
-does not shrink at all. Git never tries two objects of one pack against each other again, so the search is never left out for that reason.
+does not shrink at all. Git never tries two objects of one pack against each other again, so the search is never left out: what a combination
+of a few small pushes left whole would stay so for ever.
 """
 
 from __future__ import annotations
@@ -18,8 +18,6 @@ from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts, size_of
 
-OBJECTS_MIN: Final = 500
-"""What a combination of fewer writes is soon combined again."""
 WINDOW: Final = 4
 """Objects that each one is tried against. Git's own ten take up to twice as long, for packs of source code that are 4 to 6 % smaller."""
 WINDOW_LEAN: Final = 1
@@ -37,15 +35,13 @@ class DeltaSearch:
     def __init__(self) -> None:
         self._lean: LruCache[ReplicaKey, int] = LruCache(REPLICAS_MAX)
 
-    def window(self, key: ReplicaKey, packs: Sequence[PackFacts]) -> int:
-        """Give `--window` of `git pack-objects`; with 0 the deltas that are there are kept."""
-        if sum(pack.objects for pack in packs) < OBJECTS_MIN:
-            return 0
+    def window(self, key: ReplicaKey) -> int:
+        """Give `--window` of `git pack-objects`."""
         return self._lean.get(key) or WINDOW
 
     def note(self, key: ReplicaKey, packs: Sequence[PackFacts], made_bytes: int) -> None:
         """Learn from the size of the pack that `packs` became."""
-        if len(packs) < PACKS_MIN or not self.window(key, packs):
+        if len(packs) < PACKS_MIN:
             return
         pushed_bytes = len(packs) * median_low(pack.size_bytes for pack in packs)
         if (size_of(packs) - made_bytes) * SAVED_PART < pushed_bytes:

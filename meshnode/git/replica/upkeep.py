@@ -86,7 +86,7 @@ class GitUpkeep:
         git_dir = self._replicas.layout.repository(key)
         directory = git_dir / "objects" / "pack"
         names = {pack.name for pack in packs if pack.objects}
-        window = self._search.window(key, packs)
+        window = self._search.window(key)
         async with self._replicas.lock(key):
             await on_disk(end_exchanges, git_dir, self._places)
         before = await on_disk(_list_packs, directory)

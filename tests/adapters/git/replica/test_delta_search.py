@@ -10,7 +10,6 @@ from tests.contract.replica_fixtures import KEY
 
 PUSHED = [PackFacts(f"pack-{number}", 100, size_bytes=10_000) for number in range(PACKS_MIN)]
 OLD = PackFacts("pack-old", 100_000, size_bytes=10_000_000)
-TINY = [PackFacts(f"pack-{number}", 3, size_bytes=500) for number in range(PACKS_MIN)]
 
 
 @pytest.mark.parametrize(
@@ -21,11 +20,10 @@ TINY = [PackFacts(f"pack-{number}", 3, size_bytes=500) for number in range(PACKS
         ([*PUSHED, OLD], 1_000, WINDOW_LEAN),
         ([*PUSHED, OLD], 100_000, WINDOW),
         ([OLD, OLD], 0, WINDOW),
-        (TINY, 0, WINDOW),
     ],
-    ids=["in vain", "paid", "in vain beside an old one", "paid beside an old one", "old ones alone", "not searched"],
+    ids=["in vain", "paid", "in vain beside an old one", "paid beside an old one", "old ones alone"],
 )
 def test_the_next_search_follows_the_last(packs: list[PackFacts], saved_bytes: int, window: int) -> None:
     search = DeltaSearch()
     search.note(KEY, packs, size_of(packs) - saved_bytes)
-    assert search.window(KEY, PUSHED) == window
+    assert search.window(KEY) == window

@@ -20,7 +20,7 @@ from meshnode.core.upkeep import PackFacts
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Change
 from meshnode.git.process.command import GitCommands
-from meshnode.git.replica.delta_search import OBJECTS_MIN, PACKS_MIN
+from meshnode.git.replica.delta_search import PACKS_MIN
 from meshnode.git.replica.stores import APPLY_OBJECTS, Stores
 from meshnode.git.replica.upkeep import first_missing
 from tests.adapters.git.processes import children
@@ -253,19 +253,19 @@ async def test_replica_that_is_not_here_is_not_found(git_disk: GitTestDisk) -> N
         await stores.upkeep.combine(KEY, [PackFacts("pack-x", 1)])
 
 
-@pytest.mark.parametrize(("count", "has_deltas"), [(20, False), (OBJECTS_MIN, True)])
-async def test_deltas_are_looked_for_where_that_pays(git_disk: GitTestDisk, *, count: int, has_deltas: bool) -> None:
+async def test_deltas_are_looked_for_among_few_objects_too(git_disk: GitTestDisk) -> None:
+    """Once they are in one pack, git never tries them against each other."""
     stores = git_disk.open()
     await write(stores, Writes(KEY), Writes(KEY).create())
     repository = git_disk.repository(KEY)
-    texts = [b"line of a file\n" * 200 + b"number %d\n" % number for number in range(count)]
+    texts = [b"line of a file\n" * 200 + b"number %d\n" % number for number in range(4)]
     for half in (texts[::2], texts[1::2]):
         pack = make_pack([make_file(text) for text in half])
         git("index-pack", "--stdin", git_dir=repository, stdin=pack)
     packs = await stores.upkeep.packs(KEY)
     await stores.upkeep.combine(KEY, packs)
     (index,) = (repository / "objects" / "pack").glob("*.idx")
-    assert (b"chain length" in git("verify-pack", "-v", str(index), git_dir=repository)) is has_deltas
+    assert b"chain length" in git("verify-pack", "-v", str(index), git_dir=repository)
 
 
 async def test_the_search_for_deltas_is_lean_after_one_that_did_not_pay_and_whole_again_after_one_that_did(
@@ -274,7 +274,7 @@ async def test_the_search_for_deltas_is_lean_after_one_that_did_not_pay_and_whol
     stores = git_disk.open()
     await write(stores, Writes(KEY), Writes(KEY).create())
     repository, chance = git_disk.repository(KEY), Random(1)
-    each = OBJECTS_MIN // PACKS_MIN + 1
+    each = 32
 
     async def part_left(texts: list[bytes]) -> float:
         old = await stores.upkeep.packs(KEY)
