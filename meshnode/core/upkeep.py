@@ -7,6 +7,10 @@ Every push leaves a pack, and every read looks into all of them. Combined are th
 until each remaining one is large against what lies before it; so each object is rewritten a logarithmic number of
 times, and the large old packs are left alone.
 
+    objects   5  7  9  | 5000  5000  5000      of those, what earlier combinations made waits while there is room for it
+
+Else it would be searched for deltas again each time that a few dozen pushes have come.
+
 A large combination takes minutes, in which packs go on coming. They are combined beside it, as long as that is much less
 work: what is slow never keeps the packs from staying few.
 
@@ -24,6 +28,12 @@ from typing import Final
 from meshnode.base.quick_dataclass import dataclass
 
 FACTOR: Final = 2
+WAITING_FACTOR: Final = 4
+"""A pack with so many times the objects of the middle one is no push among the others."""
+WAITING_OBJECTS: Final = 4_000
+"""Fewer are written again in a moment, and shrink by it; a pack that waits brings the next combination nearer."""
+WAITING_PART: Final = 3
+"""Packs wait while a combination leaves a third of those from which on the next one is due."""
 BESIDE_FACTOR: Final = 4
 """A combination may begin beside another of the same replica that has so many times its bytes: it is over sooner."""
 GRAPH_OBJECTS: Final = 20_000
@@ -56,12 +66,22 @@ def plan_combination(packs: Sequence[PackFacts], packs_min: int) -> tuple[PackFa
     loose = sorted((pack for pack in packs if not pack.is_kept), key=lambda pack: (pack.objects, pack.name))
     if len(loose) < max(packs_min, 2):
         return ()
-    total = sum(pack.objects for pack in loose)
-    split = len(loose)
-    while split > 0 and loose[split - 1].objects >= FACTOR * (total - loose[split - 1].objects):
-        total -= loose[split - 1].objects
+    due = _out_of_progression(loose)
+    if not due:
+        return ()
+    large = max(WAITING_OBJECTS, WAITING_FACTOR * due[len(due) // 2].objects)
+    small = _out_of_progression([pack for pack in due if pack.objects < large])
+    return small if small and len(loose) - len(small) + 1 <= packs_min // WAITING_PART else due
+
+
+def _out_of_progression(ascending: Sequence[PackFacts]) -> tuple[PackFacts, ...]:
+    """The smallest packs, up to the last one that is not large against those before it."""
+    total = sum(pack.objects for pack in ascending)
+    split = len(ascending)
+    while split > 0 and ascending[split - 1].objects >= FACTOR * (total - ascending[split - 1].objects):
+        total -= ascending[split - 1].objects
         split -= 1
-    return tuple(loose[:split]) if split > 1 else ()
+    return tuple(ascending[:split]) if split > 1 else ()
 
 
 def plan_at_rest(packs: Sequence[PackFacts]) -> tuple[PackFacts, ...]:

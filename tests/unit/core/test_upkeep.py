@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from meshnode.core.upkeep import (
     AT_REST_BYTES_MAX,
     FACTOR,
+    WAITING_PART,
     PackFacts,
     is_urgent,
     may_run_beside,
@@ -44,6 +45,14 @@ def test_small_packs_go_into_one_and_large_ones_stay() -> None:
     assert sizes(plan_combination(packs(1, 1, 1, 1), 4)) == [1, 1, 1, 1]
 
 
+def test_what_earlier_combinations_made_waits_while_there_is_room() -> None:
+    pushes = [100] * 20
+    assert sizes(plan_combination(packs(*pushes, *[5_000] * 7), 24)) == pushes
+    assert sizes(plan_combination(packs(*pushes, *[5_000] * 7, 900_000), 24)) == [*pushes, *[5_000] * 7]
+    assert sizes(plan_combination(packs(*pushes, *[5_000] * 7), 2)) == [*pushes, *[5_000] * 7]
+    assert sizes(plan_combination(packs(*pushes, *[3_999] * 4), 24)) == [*pushes, *[3_999] * 4]
+
+
 def test_packs_that_are_in_progression_gain_nothing() -> None:
     assert plan_combination(packs(1, 2, 6, 18, 54), 2) == ()
 
@@ -56,7 +65,9 @@ def test_kept_packs_are_not_touched() -> None:
 
 
 @given(st.lists(st.integers(0, 10_000), max_size=60), st.integers(2, 30))
-def test_afterwards_every_pack_is_large_against_what_lies_before_it(counts: list[int], packs_min: int) -> None:
+def test_afterwards_packs_are_few_or_each_is_large_against_what_lies_before_it(
+    counts: list[int], packs_min: int
+) -> None:
     before = packs(*counts)
     planned = plan_combination(before, packs_min)
     assert len(planned) != 1
@@ -64,6 +75,8 @@ def test_afterwards_every_pack_is_large_against_what_lies_before_it(counts: list
         return
     assert len(before) >= packs_min
     rest = sorted(pack.objects for pack in before if pack not in planned)
+    if len(rest) + 1 <= packs_min // WAITING_PART:
+        return
     total = sum(pack.objects for pack in planned)
     for size in rest:
         assert size >= FACTOR * total
@@ -83,6 +96,19 @@ def test_each_object_is_rewritten_a_few_times_only(pushes: int) -> None:
             current = [pack for pack in current if pack not in planned] + [PackFacts(f"made-{number}", total)]
     assert len(current) <= 10 + 8
     assert rewritten <= 3 * pushes * 8
+
+
+def test_a_flood_of_rounds_is_written_again_less_than_three_times() -> None:
+    current: list[PackFacts] = []
+    rewritten = 0
+    for number in range(3_000):
+        current.append(PackFacts(f"round-{number}", 250))
+        if planned := plan_combination(current, 48):
+            total = sum(pack.objects for pack in planned)
+            rewritten += total
+            current = [pack for pack in current if pack not in planned] + [PackFacts(f"made-{number}", total)]
+        assert len(current) < 48
+    assert rewritten < 3 * 3_000 * 250
 
 
 def test_a_combination_runs_beside_others_only_where_it_is_much_less_work() -> None:
