@@ -24,6 +24,8 @@ _SYNCED_AS_A_WHOLE: Final = frozenset({"ext4", "xfs", "tmpfs"})
 """File systems whose syncfs is known to wait for the device; that of FUSE does nothing."""
 _KERNEL_MIN: Final = (5, 8)
 """From here on syncfs tells of what could not be written."""
+_LISTED_MIN: Final = 16
+"""Names in one directory from which on to list it is quicker than to try each."""
 
 Put = Callable[[bytes], None]
 
@@ -117,11 +119,26 @@ def _mode_of(name: str) -> int:
 
 def sync_names(top: Path, names: Iterable[str]) -> None:
     """Make files of a replica durable as they are now, there or not: their bytes, then the directories that name them."""
-    paths = {top / name for name in names}
-    directories = {path.parent for path in paths} | ({top.parent} if top / STATE in paths else set())
-    for path in (*sorted(paths - directories), *sorted(directories, reverse=True)):
+    named: dict[str, set[str]] = {}
+    for name in names:
+        directory, _, file = f"{top}/{name}".rstrip("/").rpartition("/")
+        named.setdefault(directory, set()).add(file)
+        if name == STATE:
+            named.setdefault(str(top.parent), set())
+    paths = {f"{directory}/{file}" for directory, files in named.items() for file in _not_gone(directory, files)}
+    for path in (*sorted(paths - named.keys()), *sorted(named, reverse=True)):
         with suppress(FileNotFoundError, NotADirectoryError):
             sync_file(path)
+
+
+def _not_gone(directory: str, files: set[str]) -> set[str]:
+    """Those of a directory's files that may be there. Of many, most are not: rounds that were applied, packs that were combined."""
+    if len(files) < _LISTED_MIN:
+        return files
+    try:
+        return files.intersection(os.listdir(directory))
+    except (FileNotFoundError, NotADirectoryError):
+        return set()
 
 
 def can_sync_all(place: Path) -> bool:
