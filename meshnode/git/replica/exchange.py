@@ -9,6 +9,7 @@ among the replica's packs was never left by this: somebody took the index away.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final
@@ -53,11 +54,11 @@ def end_exchange(place: Path) -> None:
             if (place / f"{made}{suffix}").exists():
                 durable.rename(place / f"{made}{suffix}", packs / f"{made}{suffix}")
         sync_directory(packs)
-        for name in old:
-            for suffix in _SUFFIXES:
-                durable.unlink(packs / f"{name}{suffix}", is_missing_fine=True)
-        for derived in packs.glob("multi-pack-index*"):  # somebody's; it names packs that are gone
-            durable.unlink(derived, is_missing_fine=True)
+        there = set(os.listdir(packs))  # writes wait meanwhile: no system call for a file that never was
+        gone = [f"{name}{suffix}" for name in old for suffix in _SUFFIXES]
+        gone += sorted(file for file in there if file.startswith("multi-pack-index"))  # somebody's; it names those
+        for file in filter(there.__contains__, gone):
+            durable.unlink(f"{packs}/{file}", is_missing_fine=True)
         sync_directory(packs)
         durable.unlink(place / _REPLACES)
     remove_tree(place)

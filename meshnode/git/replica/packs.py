@@ -12,7 +12,6 @@ import struct
 import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from meshnode.base.errors import Corrupt, TooLarge
@@ -210,16 +209,23 @@ def _size(delta: bytes, at: int) -> tuple[int, int]:
     raise Corrupt("delta has a length that is none")
 
 
-def pack_names(index: Path, hash_bytes: int) -> Iterator[bytes]:
+def pack_names(index: Place, hash_bytes: int) -> Iterator[bytes]:
     """The ids of all objects of a pack, in order, out of its index. Raises Corrupt where it is damaged."""
-    with index.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
+    try:
+        data = _read_or_map(index)
+    except ValueError:
+        data = b""
+    try:
         if len(data) < _NAMES or data[:8] != _MAGIC:
-            raise Corrupt("pack index is cut short or of an unknown version", path=index.name)
+            raise Corrupt("pack index is cut short or of an unknown version", path=os.path.basename(index))
         count = struct.unpack_from(">I", data, _FANOUT + 255 * 4)[0]
         if len(data) < _NAMES + count * (hash_bytes + 8) + 2 * hash_bytes:
-            raise Corrupt("pack index is cut short", path=index.name)
+            raise Corrupt("pack index is cut short", path=os.path.basename(index))
         for at in range(_NAMES, _NAMES + count * hash_bytes, hash_bytes):
             yield data[at : at + hash_bytes]
+    finally:
+        if isinstance(data, mmap.mmap):
+            data.close()
 
 
 @contextmanager

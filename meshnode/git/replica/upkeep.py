@@ -19,8 +19,8 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from heapq import merge
 from pathlib import Path
 from typing import Final
@@ -29,6 +29,7 @@ from meshnode.base.errors import Corrupt, MeshError, ReplicaBehind, RepositoryNo
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts
 from meshnode.git.disk import durable
+from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk, remove_tree
 from meshnode.git.replica.delta_search import DeltaSearch
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
@@ -89,33 +90,49 @@ class GitUpkeep:
         window = self._search.window(key)
         async with self._replicas.lock(key):
             await on_disk(end_exchanges, git_dir, self._places)
-        before = await on_disk(_list_packs, directory)
-        if not names <= {pack.name for pack in before}:
+        before = _names_in(await on_disk(_files_in, directory))
+        if not names <= before:
             return UpkeepReport(packs_before=len(before), packs_after=len(before), note="the packs changed meanwhile")
         self._count += 1
         place = git_dir / "mesh" / UPKEEP / str(self._count)
         self._places.add(place)
         try:
             await on_disk(durable.make_directory, place)
-            is_all = names == {pack.name for pack in before} and state.fork_parent is None
-            made = ""
-            if is_all and sum(pack.objects for pack in packs) >= BITMAP_OBJECTS_MIN:
-                made = await self._pack_with_bitmap(key, place, window, is_urgent=is_urgent)
-            made = made or await self._pack(key, place, sorted(names), window, is_urgent=is_urgent)
-            self._search.note(key, packs, await on_disk(os.path.getsize, place / f"{made}.pack"))
-            old = await self._put_in_place(key, place, made, sorted(names - {made}), state.object_format)
+            async with self._linked(key, sorted(names)) as objects:
+                is_all = names == before and state.fork_parent is None
+                made = ""
+                if is_all and sum(pack.objects for pack in packs) >= BITMAP_OBJECTS_MIN:
+                    made = await self._pack_with_bitmap(key, place, window, is_urgent=is_urgent)
+                made = made or await self._pack(key, place, objects, sorted(names), window, is_urgent=is_urgent)
+                self._search.note(key, packs, await on_disk(os.path.getsize, place / f"{made}.pack"))
+                old = await self._put_in_place(key, place, made, sorted(names - {made}), state.object_format)
         finally:
             self._places.discard(place)
             async with self._replicas.lock(key):
                 await on_disk(end_exchange, place)
-        after = await on_disk(_list_packs, directory)
+        after = _names_in(await on_disk(_files_in, directory))
         return UpkeepReport(packs_before=len(before), packs_after=len(after), removed=len(old))
+
+    @asynccontextmanager
+    async def _linked(self, key: ReplicaKey, names: Sequence[str]) -> AsyncIterator[Path]:
+        """A directory of objects that has these packs alone, by second names.
+
+        A file's room is freed when its last name goes, which is what takes long: so that happens here, where no write waits.
+        """
+        objects = self._replicas.new_check(key)
+        try:
+            await on_disk(_link_packs, self._replicas.layout.packs(key), names, objects / "pack")
+            yield objects
+        finally:
+            self._replicas.end_workshop(objects)
+            await on_disk(remove_tree, objects)
 
     async def _put_in_place(
         self, key: ReplicaKey, place: Path, made: str, old: Sequence[str], object_format: str
     ) -> list[str]:
         """Put the pack that was `made` in `place` in that of the `old` ones; those that are gone."""
-        indexes = [self._replicas.layout.packs(key) / f"{name}.idx" for name in old]
+        directory = self._replicas.layout.packs(key)
+        indexes = [f"{directory}/{name}.idx" for name in old]
         missing = await on_disk(first_missing, place / f"{made}.idx", indexes, HASH_BYTES[object_format])
         if missing:
             raise Corrupt("the combined pack lacks an object; nothing was removed", oid=missing, pack=made)
@@ -169,28 +186,18 @@ class GitUpkeep:
             return ""
         return f"pack-{said.decode().strip()}"
 
-    async def _pack(self, key: ReplicaKey, place: Path, names: Sequence[str], window: int, *, is_urgent: bool) -> str:
+    async def _pack(
+        self, key: ReplicaKey, place: Path, objects: Path, names: Sequence[str], window: int, *, is_urgent: bool
+    ) -> str:
         """Every object of the packs, also those that others have too: what is proven is proven of one pack.
 
-        Git sees these packs alone. It walks from their commits to learn the names of files, as far as it can read: through the
+        Git sees these packs alone, in `objects`. It walks from their commits to learn the names of files, as far as it can read: through the
         whole history, however small the packs are.
         """
         args = ["pack-objects", "--stdin-packs", "--delta-base-offset", f"--window={window}", "-q", str(place / "pack")]
         stdin = "".join(f"{name}.pack\n" for name in names).encode()
-        objects = self._replicas.new_check(key)
-        try:
-            await on_disk(_link_packs, self._replicas.layout.packs(key), names, objects / "pack")
-            said = await self._run(
-                key,
-                args,
-                stdin,
-                COMBINE_MS,
-                0 if is_urgent else NICENESS,
-                environment={"GIT_OBJECT_DIRECTORY": str(objects)},
-            )
-        finally:
-            self._replicas.end_workshop(objects)
-            await on_disk(remove_tree, objects)
+        environment = {"GIT_OBJECT_DIRECTORY": str(objects)}
+        said = await self._run(key, args, stdin, COMBINE_MS, 0 if is_urgent else NICENESS, environment=environment)
         return f"pack-{said.decode().strip()}"
 
     async def _run(
@@ -247,17 +254,24 @@ def _link_packs(directory: Path, names: Sequence[str], place: Path) -> None:
             durable.link(f"{directory}/{file}", f"{place}/{file}")
 
 
+def _files_in(directory: Path) -> set[str]:
+    try:
+        return set(os.listdir(directory))
+    except (FileNotFoundError, NotADirectoryError):
+        return set()
+
+
+def _names_in(files: Collection[str]) -> set[str]:
+    """The packs that have both of their files."""
+    indexed = (file.removesuffix(".idx") for file in files if file.startswith("pack-") and file.endswith(".idx"))
+    return {name for name in indexed if f"{name}.pack" in files}
+
+
 def _list_packs(directory: Path) -> list[PackFacts]:
     """A busy replica is asked for these several times a second: no `Path` is made for a pack, and no file is looked for twice."""
-    try:
-        files = set(os.listdir(directory))
-    except (FileNotFoundError, NotADirectoryError):
-        return []
-    found = []
-    graph_ns = _changed_ns(_graph_of(directory.parent))
-    for name in sorted(
-        file.removesuffix(".idx") for file in files if file.startswith("pack-") and file.endswith(".idx")
-    ):
+    files, found = _files_in(directory), []
+    graph_ns = _changed_ns(_graph_of(directory.parent)) if files else 0
+    for name in sorted(_names_in(files)):
         try:
             objects, pack = _count_in(f"{directory}/{name}.idx"), os.stat(f"{directory}/{name}.pack")
         except FileNotFoundError:
@@ -297,7 +311,7 @@ def _changed_ns(path: Path) -> int:
         return 0
 
 
-def first_missing(made: Path, old: Sequence[Path], hash_bytes: int) -> str:
+def first_missing(made: Place, old: Sequence[Place], hash_bytes: int) -> str:
     """An object of the old packs' indexes that the new one lacks, in hex; "" for none.
 
     All of them are in order, so they are read side by side: of ten million objects none is held in memory.

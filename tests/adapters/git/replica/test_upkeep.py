@@ -335,3 +335,24 @@ async def test_a_combination_takes_no_place_of_an_operation(git_disk: GitTestDis
         durable.observe(None)
     assert in_use == [1], "a purge leaves its links alone"
     assert not replicas.places_in_use(KEY)
+
+
+async def test_the_room_of_old_packs_is_not_freed_while_writes_wait(git_disk: GitTestDisk) -> None:
+    """It takes seconds for a large one, and a command to the device for each small one where the file system discards."""
+    stores = await many_packs(git_disk)
+    directory = git_disk.repository(KEY) / "objects" / "pack"
+    names: list[int] = []
+
+    @contextmanager
+    def observer(change: Change) -> Iterator[None]:
+        if change.kind == "unlink" and change.path.parent == directory and change.path.suffix == ".pack":
+            names.append(change.path.stat().st_nlink)
+        yield
+
+    durable.observe(observer)
+    try:
+        await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
+    finally:
+        durable.observe(None)
+    assert names == [2] * (PUSHES + 1)
+    assert list((git_disk.data / "incoming").iterdir()) == []
