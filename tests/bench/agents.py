@@ -10,7 +10,7 @@ from pathlib import Path
 
 from meshnode.engine.replica.upkeeper import AT_REST_MS
 from tests.bench.clients import seconds_of_git
-from tests.bench.measure import Row, Series, interleave, processor_s
+from tests.bench.measure import Row, interleave, processor_s
 from tests.bench.push_load import PushLoad
 from tests.bench.run import Bench
 from tests.e2e.cluster import git
@@ -21,34 +21,47 @@ HOUSEKEEPING_S = 600
 
 
 def measure(bench: Bench) -> None:
-    """One writer, many to one repository, many to one each; and what very many pushes leave behind."""
+    """One writer, many to one repository, many to one each, for a moment and for so long that packs are combined meanwhile; and what very many pushes leave behind."""
     _compare(bench, writers=1, pushes=40, aim="at most 1.0x, then 0.7x")
     _compare(bench, writers=32, pushes=12, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=6, has_own=True, aim="at most 0.5x, then 0.25x")
-    _wear(bench, writers=32, pushes=2 if bench.is_quick else 27, turns=bench.rounds(12))
+    _compare(bench, writers=32, pushes=60, has_own=True, rounds=2, aim="at most 0.5x, then 0.25x")
+    _wear(bench, writers=32, pushes=2 if bench.is_quick else 9, turns=bench.rounds(9))
 
 
 def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
-    """The last of ten thousand pushes against the first; then clones, against those of the same history freshly packed."""
-    name, ports = "agents/worn", [bench.cluster.http_port(node) for node in bench.cluster.numbers]
-    bench.cluster.meshnode("repo", "create", name)
-    load = PushLoad([name], writers)
-    load.begin(ports)
+    """The last quarter of ten thousand pushes against the first; then clones, against those of the same history freshly packed.
 
-    def turn(count: int) -> float:
+    The first ones go to a new repository by turns with the last ones, so the host's drift is in both. The turns are too short
+    for either repository to count as resting.
+    """
+    name, ports = "agents/worn", [bench.cluster.http_port(node) for node in bench.cluster.numbers]
+
+    def begin(slug: str) -> PushLoad:
+        bench.cluster.meshnode("repo", "create", slug)
+        load = PushLoad([slug], writers)
+        load.begin(ports)
+        return load
+
+    def turn(load: PushLoad, count: int) -> float:
         load.prepare(count)
         seconds = load.run(ports)
         assert not load.failures, load.failures[0]
         return seconds
 
+    old, new = begin(name), begin("agents/new")
     pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
     before = processor_s(pids)
-    seconds = [turn(pushes) for _ in range(turns)]
-    spent = (processor_s(pids) - before) / (writers * pushes * turns)  # the short turns of `_compare` miss some upkeep
+    for _ in range(turns):
+        turn(old, 3 * pushes)
+    loads = {"last": lambda _: turn(old, pushes), "first": lambda _: turn(new, pushes)}
+    last, first = interleave(loads, rounds=turns)
+    spent = (processor_s(pids) - before) / (
+        5 * writers * pushes * turns
+    )  # the short turns of `_compare` miss some upkeep
     note = f"{1000 * spent:.1f} ms of processor time on all nodes, with the upkeep until the last one"
-    part, total = max(1, turns // 4), f"{writers * pushes * turns:,} small pushes"
-    last, first = Series("last", seconds[-part:]), Series("first", seconds[:part])
+    total = f"{4 * writers * pushes * turns:,} small pushes"
     bench.table.add(Row(f"the last of {total}", last, first, "1.0x", note))
 
     worn, fresh = bench.cluster.url(1, name), bench.baseline.path(name)
@@ -58,7 +71,7 @@ def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
 
     def clone(url: str, number: int) -> float:
         if url == worn:
-            turn(1)  # else the answer to the clone before would be sent again
+            turn(old, 1)  # else the answer to the clone before would be sent again
         return seconds_of_git("clone", "--quiet", "--bare", url, str(bench.work / f"worn-{url == worn}-{number}"))
 
     ways = {"three replicas": partial(clone, worn), "freshly packed": partial(clone, bench.baseline.url(name))}
@@ -69,14 +82,14 @@ def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
     bench.table.add(Row(f"a clone after {total}", ours, other, "at most 1.3x", note))
 
 
-def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool = False) -> None:
+def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool = False, rounds: int = 4) -> None:
     """Seconds a push, with all writers at work."""
     ports = {
         "three replicas": [bench.cluster.http_port(node) for node in bench.cluster.numbers],
         "http-backend": [bench.baseline.port],
     }
-    where = "a repository each" if has_own else "a branch each"
-    slugs = [f"agents/{writers}{'-own' * has_own}/{number}" for number in range(writers if has_own else 1)]
+    where = f"a repository each, {pushes} in a row" if has_own else "a branch each"
+    slugs = [f"agents/{writers}-{pushes}{'-own' * has_own}/{number}" for number in range(writers if has_own else 1)]
     for slug in slugs:
         bench.cluster.meshnode("repo", "create", slug)
         bench.baseline.create(slug)
@@ -98,7 +111,7 @@ def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool
         _wait_for_housekeeping(bench, quiet_s=0.2 if way == "http-backend" else REST_S)
         return seconds
 
-    ours, other = interleave({way: partial(run, way) for way in ports}, rounds=bench.rounds(4))
+    ours, other = interleave({way: partial(run, way) for way in ports}, rounds=bench.rounds(rounds))
     told = "; ".join(f"{way}: {loads[way].told()}" for way in ports)
     note = f"{told}; {1000 * statistics.median(spent):.1f} ms of processor time on all nodes"
     bench.table.add(Row(f"a small push of {writers} writers, {where}", ours, other, aim, note))
