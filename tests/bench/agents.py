@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import statistics
 import time
 from contextlib import suppress
@@ -127,6 +128,7 @@ def _wait_for_housekeeping(bench: Bench, *, quiet_s: float) -> None:
         ):
             busy = time.monotonic()
         time.sleep(0.1)
+    os.sync()  # git does not sync loose objects; a node's checkpoint would write them, in its time
 
 
 def _is_at_work(repositories: Path) -> bool:
