@@ -25,6 +25,8 @@ RANGES: Final[dict[str, tuple[int, int]]] = {
     "auth.skew_ms": (0, 600_000),
     "auth.session_ms": (0, 3_600_000),
     "push.pack_bytes_max": (1 << 10, 1 << 40),
+    "push.object_bytes_max": (1 << 20, 1 << 40),
+    "push.delta_depth_max": (200, 9_999),
     "push.commands_max": (1, 400_000),
     "operations.workshops_max": (1, 10_000),
     "operations.file_bytes_max": (1 << 10, 1 << 40),

@@ -109,6 +109,10 @@ class PushSettings:
     """Message ids of git-fsck(1) that are let through, such as "zeroPaddedFilemode"."""
     pack_bytes_max: int = 4 << 30
     """Largest pack of one push."""
+    object_bytes_max: int = 1 << 30
+    """Largest object that git is to hold in memory for a push. A larger file may come whole, if it is no more than a hundred times its pack."""
+    delta_depth_max: int = 1_000
+    """Longest chain of deltas in a push; git makes 50 unless it is told otherwise."""
     commands_max: int = 250_000
     """Most references one push may change. Each takes about 1 KB of memory at the node that leads the push."""
 

@@ -111,6 +111,7 @@ from meshnode.ports.packs import (
     PackIngest,
     PackReceive,
     PackStore,
+    Sender,
     SmallPush,
     WholePack,
 )
@@ -334,6 +335,7 @@ __all__ = [
     "ScrubReport",
     "Scrubs",
     "Selection",
+    "Sender",
     "Signature",
     "SignatureKind",
     "SmallPush",

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from meshnode.base.ids import ObjectId, RefName, RepositoryName
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.ports.packs import Sender
 from meshnode.ports.services import WriteResult
 
 
@@ -23,6 +24,7 @@ class ImportSource:
     """All objects, to be read once; None where there are none."""
     left_out: tuple[str, ...] = ()
     """What the source has and the new repository will not have, in words."""
+    sender: Sender = Sender.USER
 
 
 class Imports(Protocol):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Sequence
+from enum import Enum, auto
 from typing import Final, Protocol
 
 from meshnode.base.ids import ObjectId, RoundId
@@ -149,11 +150,28 @@ class PackReceive(Protocol):
         ...
 
 
+class Sender(Enum):
+    """Where a pack comes from, which says what limits hold for it."""
+
+    USER = auto()
+    """All of `[push]`."""
+    STORAGE = auto()
+    """A backup, or the storage that a repository moves in from: its files and chains of deltas are as they were there."""
+    PEER = auto()
+    """Another replica, which has all that many pushes have brought: none."""
+
+
 class PackStore(Protocol):
     """Objects in and out."""
 
     async def open_ingest(
-        self, key: ReplicaKey, round_id: RoundId, object_format: str, *, shallow: Collection[ObjectId] = ()
+        self,
+        key: ReplicaKey,
+        round_id: RoundId,
+        object_format: str,
+        *,
+        shallow: Collection[ObjectId] = (),
+        sender: Sender = Sender.USER,
     ) -> PackIngest:
         """Start a quarantine that git indexes into. For a repository in creation it needs no directory yet.
 

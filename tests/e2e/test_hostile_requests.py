@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.adapters.git.replica.costly_packs import GIB, chain, pack_of, swelling_delta, zeros
 from tests.e2e.cluster import Cluster, git, list_refs
 from tests.e2e.raw import EMPTY_PACK, RECEIVE, UPLOAD, ZERO, pkt, push_commands, send, send_bytes
 
@@ -111,6 +112,23 @@ def test_a_malformed_fetch_is_refused(cluster: Cluster, pushed: str, protocol: s
     assert answer.status < 500, (answer, what)
     assert b"PACK" not in answer.body
     assert b"Traceback" not in answer.body
+
+
+@pytest.mark.parametrize(
+    ("reason", "make"),
+    [
+        ("too short for the objects that it claims", lambda: pack_of(chain(5), claimed=1_000_000)),
+        ("longer than push.delta_depth_max", lambda: pack_of(chain(5_000))),
+        ("inflates to more than push.object_bytes_max", lambda: pack_of([zeros(3 * GIB)])),
+        ("inflates to more than push.object_bytes_max", lambda: pack_of([zeros(5 * GIB)])),
+        ("more memory than push.object_bytes_max", lambda: pack_of(swelling_delta(3 * GIB))),
+    ],
+)
+def test_a_pack_that_costs_more_than_it_brings_is_refused(cluster: Cluster, pushed: str, reason: str, make) -> None:
+    body = push_commands((ZERO, _TIP, "refs/heads/x")) + make()
+    for node in (1, 2):
+        answer = send(cluster.http_port(node), "POST", f"/{pushed}.git/git-receive-pack", body=body, headers=RECEIVE)
+        assert reason.encode() in answer.body, answer
 
 
 def test_a_body_of_the_wrong_type_is_refused(cluster: Cluster, pushed: str) -> None:

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tree
+from meshnode.git.replica.pack_limits import largest_claim
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, SmallPack, format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from tests.fuzz.inputs import Draw, damaged
@@ -44,12 +45,14 @@ def check_small_pack(data: bytes) -> None:
 
 
 def _check(data: bytes) -> None:
+    claim = largest_claim(data, 20)
     try:
         pack = SmallPack.parse(data, "sha1")
     except InvalidRequest:
         return
     if pack is None or not pack.resolve({OUTSIDE: ("blob", BASE)}):
         return
+    assert claim <= CONTENT_BYTES_MAX
     assert sum(len(one.content) for one in pack.objects.values()) <= CONTENT_BYTES_MAX
     for oid, (kind, content, _) in pack.objects.items():
         assert oid == sha1(b"%s %d\0" % (kind.encode(), len(content)) + content).hexdigest()

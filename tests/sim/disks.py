@@ -18,6 +18,7 @@ from meshnode.ports import (
     PackReceive,
     RefsSnapshot,
     ReplicaState,
+    Sender,
     SmallPush,
     WholePack,
 )
@@ -186,10 +187,16 @@ class _Packs:
         self._inner = stores.packs
 
     async def open_ingest(
-        self, key: ReplicaKey, round_id: RoundId, object_format: str, *, shallow: Collection[ObjectId] = ()
+        self,
+        key: ReplicaKey,
+        round_id: RoundId,
+        object_format: str,
+        *,
+        shallow: Collection[ObjectId] = (),
+        sender: Sender = Sender.USER,
     ) -> PackIngest:
         await self._process.gate()
-        return await self._inner.open_ingest(key, round_id, object_format, shallow=shallow)
+        return await self._inner.open_ingest(key, round_id, object_format, shallow=shallow, sender=sender)
 
     async def open_receive(self, key: ReplicaKey, round_id: RoundId, object_format: str) -> PackReceive:
         await self._process.gate()

@@ -28,7 +28,7 @@ from meshnode.engine.ground.meter import Meter
 from meshnode.engine.replica.pace import FillPace
 from meshnode.engine.replica.replay import replay
 from meshnode.engine.replica.replicas import Replicas, position_of
-from meshnode.ports import Entropy, MissedRounds, PackIngest, Peers, RefsSnapshot, ReplicaState
+from meshnode.ports import Entropy, MissedRounds, PackIngest, Peers, RefsSnapshot, ReplicaState, Sender
 
 log = logging.getLogger("meshnode.engine")
 
@@ -270,7 +270,7 @@ class Synchroniser:
     ) -> RoundId | None:
         """Fetch and index a pack; the quarantine it lies in, None where it turned out to be empty."""
         round_id = RoundId(self.entropy.new_id())
-        ingest = await self.replicas.disk.packs.open_ingest(key, round_id, object_format)
+        ingest = await self.replicas.disk.packs.open_ingest(key, round_id, object_format, sender=Sender.PEER)
         is_complete = False
         try:
             async with aclosing(self.peers.fetch_objects(source, key, wants, haves)) as chunks:  # type: ignore[type-var]

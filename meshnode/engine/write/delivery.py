@@ -36,7 +36,7 @@ from meshnode.engine.write.shared_rounds import (
 )
 from meshnode.engine.write.shipping import Shipment
 from meshnode.engine.write.writer import Draft, Request, Writer
-from meshnode.ports import PackFix, PackIngest, RefsSnapshot, StageChunk, StageFix, WholePack, WriteResult
+from meshnode.ports import PackFix, PackIngest, RefsSnapshot, Sender, StageChunk, StageFix, WholePack, WriteResult
 
 CHUNK_BYTES: Final = 512 << 10
 """Size of the messages between nodes; a stream's cost goes by messages up to about this size."""
@@ -73,7 +73,14 @@ class Delivery:
     """One write that may bring objects. Runs once."""
 
     def __init__(
-        self, writer: Writer, record: Record | None, name: RepositoryName, key: ReplicaKey, object_format: str
+        self,
+        writer: Writer,
+        record: Record | None,
+        name: RepositoryName,
+        key: ReplicaKey,
+        object_format: str,
+        *,
+        sender: Sender = Sender.USER,
     ) -> None:
         """`record` None: the write creates the repository; its draft then sees no references."""
         self._writer = writer
@@ -81,6 +88,7 @@ class Delivery:
         self._name = name
         self.key: Final = key
         self._object_format = object_format
+        self._sender = sender
         self.pack_id = ""
         """Checksum of the pack that came; known when the draft and the request are made."""
         self.is_deciding = False
@@ -263,7 +271,9 @@ class Delivery:
             if oids:
                 await disk.packs.check_tips(self.key, oids, commits=commits)
             return False
-        ingest = await disk.packs.open_ingest(self.key, shipment.round_id, self._object_format, shallow=shallow)
+        ingest = await disk.packs.open_ingest(
+            self.key, shipment.round_id, self._object_format, shallow=shallow, sender=self._sender
+        )
         try:
             fix = await self._ingest(ingest, pack, shipment)
             if fix is not None:

@@ -57,7 +57,7 @@ class ApiImports:
         key = place.key
         head = default_branch or source.default_branch or FIRST_BRANCHES[0]
         edits = (RefEdit(HEAD, None, symbolic(head)), *_edits(source))
-        delivery = Delivery(self.writes.writer, None, name, key, source.object_format)
+        delivery = Delivery(self.writes.writer, None, name, key, source.object_format, sender=source.sender)
         request = Request(request_key, actor)
         mark = request_mark_key(WriteKind.CREATE, (name,), request_key=request_key, actor=actor)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import sys
 from collections.abc import AsyncIterator, Collection, Sequence
 from typing import Final
 
@@ -21,7 +22,16 @@ from meshnode.git.memory.packs import (
     join,
 )
 from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
-from meshnode.ports import OBJECTS_MISSING, Inspection, PackIngest, PackReceive, RefsSnapshot, SmallPush, WholePack
+from meshnode.ports import (
+    OBJECTS_MISSING,
+    Inspection,
+    PackIngest,
+    PackReceive,
+    RefsSnapshot,
+    Sender,
+    SmallPush,
+    WholePack,
+)
 
 _CHUNK_BYTES: Final = 512 << 10
 
@@ -124,7 +134,13 @@ class MemoryPackStore:
         self._pack_bytes_max = pack_bytes_max
 
     async def open_ingest(
-        self, key: ReplicaKey, round_id: RoundId, object_format: str, *, shallow: Collection[ObjectId] = ()
+        self,
+        key: ReplicaKey,
+        round_id: RoundId,
+        object_format: str,
+        *,
+        shallow: Collection[ObjectId] = (),
+        sender: Sender = Sender.USER,
     ) -> PackIngest:
         """Start a quarantine at the coordinator. Raises Overloaded where the disk is full."""
         del shallow  # objects lead nowhere here
@@ -134,7 +150,7 @@ class MemoryPackStore:
             (key, round_id),
             objects_here=lambda: self._disk.objects_of(key),
             check_space=self._disk.check_space,
-            pack_bytes_max=self._pack_bytes_max,
+            pack_bytes_max=sys.maxsize if sender is Sender.PEER else self._pack_bytes_max,
             object_format=object_format,
         )
 

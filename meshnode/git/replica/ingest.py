@@ -38,9 +38,10 @@ from meshnode.git.protocol.fork_boundary import ForkBoundary
 from meshnode.git.replica.connectivity import Connectivity, NewPack, not_a_commit
 from meshnode.git.replica.in_memory_connectivity import find_footing
 from meshnode.git.replica.journal import HASH_BYTES, find_complete_pack
+from meshnode.git.replica.pack_limits import PackGate, memory_refusal
 from meshnode.git.replica.packs import open_pack
 from meshnode.git.replica.quarantine import Quarantine
-from meshnode.ports import Objects, PackFix, RefsSnapshot
+from meshnode.ports import Objects, PackFix, RefsSnapshot, Sender
 
 PACK_DEADLINE_MS: Final = 3_600_000
 """The longest push that the configuration allows by default; its own deadline cancels earlier."""
@@ -86,6 +87,7 @@ class GitIngest:
         objects: Objects | None,
         *,
         is_cut_off: bool,
+        sender: Sender,
     ) -> None:
         """`process` runs what `index_arguments` makes of `push`. `objects` None: each pack is checked by git.
 
@@ -96,6 +98,7 @@ class GitIngest:
         self._objects = objects
         self._process = process
         self._bytes_max = push.pack_bytes_max
+        self._gate = PackGate(push, HASH_BYTES[quarantine.object_format]) if sender is Sender.USER else None
         self._are_links_checked = push.is_fsck_objects and not is_cut_off
         self._bytes_raw = 0
         self._bytes_syncing = 0
@@ -121,6 +124,8 @@ class GitIngest:
             raise Overloaded("pack is too large", bytes_max=self._bytes_max)
         if len(self._head) < _HEADER_BYTES:
             self._head += chunk[: _HEADER_BYTES - len(self._head)]
+        if self._gate is not None and not (chunk := self._gate.admit(chunk)):
+            return
         try:
             await self._process.write(chunk)
         except BrokenPipeError as error:
@@ -137,6 +142,8 @@ class GitIngest:
         if not self._bytes_raw:
             await self._process.kill()
             return None
+        if self._gate is not None:
+            self._gate.end()
         output = bytearray()
         with durable.by_git("index-pack", self._quarantine.path):
             await self._process.close_stdin()
@@ -284,7 +291,10 @@ class GitIngest:
         found = find_complete_pack(self._quarantine.path)
         if found is None:
             raise MeshError("git left no pack behind")
-        pack, self._index = found
+        pack, index = found
+        if self._gate is not None:
+            self._gate.check_entries(index)
+        self._index = index
         body_end = self._bytes_raw - HASH_BYTES[self._quarantine.object_format]
         tail_max = min(TAIL_BYTES_MAX, self._bytes_max)
         if pack.stat().st_size - body_end > tail_max:
@@ -319,6 +329,8 @@ def pack_refusal(stderr: str, bytes_max: int) -> MeshError:
         return disk_full()
     if "exceeds maximum allowed size" in stderr:
         return Overloaded("pack is too large", bytes_max=bytes_max)
+    if refusal := memory_refusal(stderr):
+        return refusal
     lines = [line for line in stderr.replace("\r", "\n").split("\n") if line.startswith(("fatal: ", "error: "))]
     reason = "; ".join(line.partition(": ")[2] for line in lines[:3])
     return InvalidRequest(f"git refused the pack: {reason[:300] or 'no reason given'}")

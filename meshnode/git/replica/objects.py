@@ -20,13 +20,14 @@ from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.connectivity import REFERENCES_MIN, Connectivity
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS, GitIngest, index_arguments
 from meshnode.git.replica.journal import HASH_BYTES
+from meshnode.git.replica.pack_limits import limits_for, memory_environment, memory_setting
 from meshnode.git.replica.pack_writer import empty_pack, write_pack
 from meshnode.git.replica.pushed_packs import find_pushed_packs
 from meshnode.git.replica.quarantine import open_quarantine, quarantine_environment
 from meshnode.git.replica.receive import GitReceive, check_whole
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.small_push import GitSmallPush, NamedTips, NoSurroundings, ReplicaSurroundings, held_of
-from meshnode.ports import Objects, PackIngest, PackReceive, SmallPush, WholePack
+from meshnode.ports import Objects, PackIngest, PackReceive, Sender, SmallPush, WholePack
 
 ANCESTRY_MS: Final = 60_000
 """Looking whether a branch is moved forward; the write slot waits for it."""
@@ -51,26 +52,35 @@ class GitPackStore:
         index_arguments(push)
 
     async def open_ingest(
-        self, key: ReplicaKey, round_id: RoundId, object_format: str, *, shallow: Collection[ObjectId] = ()
+        self,
+        key: ReplicaKey,
+        round_id: RoundId,
+        object_format: str,
+        *,
+        shallow: Collection[ObjectId] = (),
+        sender: Sender = Sender.USER,
     ) -> PackIngest:
         """Start a quarantine with git behind it. Raises Overloaded, Corrupt."""
         quarantine = await open_quarantine(self._replicas, key, round_id, object_format, is_repository_needed=True)
         try:
-            environment = quarantine.environment()
+            push = limits_for(sender, self._push)
+            environment = quarantine.environment() | memory_environment(push)
             if shallow:
                 environment |= await on_disk(quarantine.cut_off_at, shallow)
             with durable.by_git("index-pack", quarantine.path):
                 process = await self._commands.open(
-                    index_arguments(self._push),
+                    index_arguments(push),
                     git_dir=quarantine.git_dir,
                     environment=environment,
                     deadline_ms=PACK_DEADLINE_MS,
-                    config=("core.fsync=pack,pack-metadata", "pack.writeReverseIndex=false"),
+                    config=("core.fsync=pack,pack-metadata", "pack.writeReverseIndex=false", memory_setting(push)),
                 )
         except BaseException:
             await quarantine.remove()
             raise
-        return GitIngest(self._commands, quarantine, process, self._push, self._objects, is_cut_off=bool(shallow))
+        return GitIngest(
+            self._commands, quarantine, process, push, self._objects, is_cut_off=bool(shallow), sender=sender
+        )
 
     async def open_receive(self, key: ReplicaKey, round_id: RoundId, object_format: str) -> PackReceive:
         """Start a quarantine of plain files. Raises Overloaded, Corrupt."""

@@ -22,7 +22,7 @@ import pygit2
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.packs import KINDS, SIZE_BITS_MAX, apply_delta
+from meshnode.git.replica.packs import KINDS, OFS_DELTA, REF_DELTA, SIZE_BITS_MAX, apply_delta
 
 OBJECTS_MAX: Final = 200
 """Most objects in a pack that is parsed here: about 3 ms of work."""
@@ -34,8 +34,6 @@ _HEADER: Final = struct.Struct(">4sII")
 _VERSION: Final = 2
 _ENTRY_BYTES_MIN: Final = 9
 """One byte of header, eight of an empty deflated stream."""
-_OFS_DELTA: Final = 6
-_REF_DELTA: Final = 7
 _CODES: Final = {kind: code for code, kind in KINDS.items()}
 
 
@@ -140,7 +138,7 @@ class SmallPack:
                 raise _Odd
         self._take_room(size)
         base: int | ObjectId | None = None
-        if code == _OFS_DELTA:
+        if code == OFS_DELTA:
             byte = data[at]
             distance = byte & 0x7F
             at += 1
@@ -151,7 +149,7 @@ class SmallPack:
                 if distance > start:
                     raise _Odd
             base = start - distance
-        elif code == _REF_DELTA:
+        elif code == REF_DELTA:
             base = ObjectId(data[at : at + self._length].hex())
             at += self._length
         elif code not in KINDS:

@@ -1,5 +1,5 @@
-"""Reading a pack without git: what kind of object an id names in it, and what a small one says. For checks that must not
-cost a process.
+"""Reading a pack without git: what kind of object an id names in it, what a small one says, how its entries lie. For checks
+that must not cost a process.
 
 Source: gitformat-pack(5), index version 2.
 """
@@ -9,9 +9,15 @@ from __future__ import annotations
 import mmap
 import os
 import struct
+import sys
 import zlib
+from array import array
+from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
+from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
 from meshnode.base.errors import Corrupt, TooLarge
@@ -19,10 +25,10 @@ from meshnode.base.ids import ObjectId
 from meshnode.git.disk.durable import Place
 
 KINDS: Final = {1: "commit", 2: "tree", 3: "blob", 4: "tag"}
-_OFS_DELTA: Final = 6
-_REF_DELTA: Final = 7
+OFS_DELTA: Final = 6
+REF_DELTA: Final = 7
 _MAGIC: Final = b"\377tOc\0\0\0\2"
-_PACK_HEADER: Final = 12
+PACK_HEADER_BYTES: Final = 12
 _FANOUT: Final = 8
 _NAMES: Final = _FANOUT + 1024
 _START_BYTES: Final = 4
@@ -33,6 +39,10 @@ SIZE_BITS_MAX: Final = 63
 together."""
 _READ_BYTES_MAX: Final = 128 << 10
 """Longer files are mapped, which for a short one takes longer than to read it: other processors have to be told when it ends."""
+_SORTED_BITS: Final = 17
+"""Entries within so many bits of a pack are sorted at once, 15,000 at most: no other thread runs during a sort."""
+_DELTA_BITS: Final = 0x60
+"""Both kinds of delta have these in their first byte, and nothing else has."""
 _CHAIN_MAX: Final = 10_000
 """Longest chain of deltas that is followed: git makes none beyond 4,095, so a longer one is a loop."""
 
@@ -54,8 +64,8 @@ class PackFile:
         self._pack = pack
         self._index = index
         self._hash_bytes = hash_bytes
-        self._count: int = struct.unpack_from(">I", index, _FANOUT + 255 * 4)[0]
-        if len(index) < _NAMES + self._count * (hash_bytes + 8) + 2 * hash_bytes:
+        self.count: Final[int] = struct.unpack_from(">I", index, _FANOUT + 255 * 4)[0]
+        if len(index) < _NAMES + self.count * (hash_bytes + 8) + 2 * hash_bytes:
             raise Corrupt("pack index is cut short", bytes=len(index))
 
     def kind_of(self, oid: ObjectId) -> str | None:
@@ -78,6 +88,42 @@ class PackFile:
             data = apply_delta(data, self._inflate(delta, bytes_max), bytes_max=bytes_max)
         return data
 
+    def offsets(self) -> array[int]:
+        """Where the entries begin, in order."""
+        start = _NAMES + self.count * (self._hash_bytes + 4)
+        told = array("I", self._index[start : start + 4 * self.count])
+        if sys.byteorder == "little":
+            told.byteswap()
+        near: defaultdict[int, array[int]] = defaultdict(partial(array, "Q"))
+        for number, short in enumerate(told):
+            offset = self._offset_at(number) if short >> 31 else short
+            near[offset >> _SORTED_BITS].append(offset)
+        found = array("Q")
+        for place in sorted(near):
+            found.extend(sorted(near.pop(place)))
+        return found
+
+    def largest_among(self, offsets: array[int], *, stored_bytes_min: int) -> int:
+        """The largest inflated size of the entries that take so much of the pack; `offsets` are all, in order."""
+        spans = pairwise(chain(offsets, [len(self._pack)]))
+        return max((self._entry(start).size for start, end in spans if end - start >= stored_bytes_min), default=0)
+
+    def bases(self, offsets: array[int]) -> array[int]:
+        """For each of all `offsets`, the number among them of what it is a delta on; -1 for a whole object."""
+        data, found = self._pack, array("i", [-1]) * len(offsets)
+        for number, offset in enumerate(offsets):
+            first = data[offset]
+            if first & _DELTA_BITS != _DELTA_BITS:
+                continue
+            at = offset
+            while data[at] & 0x80:
+                at += 1
+            if first >> 4 & 7 == OFS_DELTA:
+                found[number] = bisect_left(offsets, offset - self._base_distance(at + 1, offset)[0], 0, number)
+            elif (base := self._offset_of(data[at + 1 : at + 1 + self._hash_bytes])) is not None:
+                found[number] = bisect_left(offsets, base)
+        return found
+
     def _chain(self, oid: ObjectId) -> list[_Entry]:
         """The entry of an object, and of what it is a delta on, down to a whole one; nothing where one is not here."""
         offset = self._offset_of(bytes.fromhex(oid))
@@ -86,10 +132,10 @@ class PackFile:
             entry = self._entry(offset)
             if entry.kind in KINDS:
                 return [*entries, entry]
-            if entry.kind == _OFS_DELTA:
+            if entry.kind == OFS_DELTA:
                 distance, place = self._base_distance(entry.place, offset)
                 offset -= distance
-            elif entry.kind == _REF_DELTA:
+            elif entry.kind == REF_DELTA:
                 place = entry.place + self._hash_bytes
                 offset = self._offset_of(self._pack[entry.place : place])
             else:
@@ -101,7 +147,7 @@ class PackFile:
 
     def _entry(self, offset: int) -> _Entry:
         """The entry at `offset`. Raises Corrupt: it lies outside the pack."""
-        if not _PACK_HEADER <= offset < len(self._pack):
+        if not PACK_HEADER_BYTES <= offset < len(self._pack):
             raise Corrupt("pack has an entry outside of it", offset=offset)
         byte = self._pack[offset]
         kind, size, shift = byte >> 4 & 7, byte & 15, 4
@@ -153,10 +199,10 @@ class PackFile:
         return None
 
     def _offset_at(self, number: int) -> int:
-        offsets = _NAMES + self._count * (self._hash_bytes + 4)
+        offsets = _NAMES + self.count * (self._hash_bytes + 4)
         offset: int = struct.unpack_from(">I", self._index, offsets + 4 * number)[0]
         if offset >> 31:
-            large = offsets + 4 * self._count + 8 * (offset & 0x7FFFFFFF)
+            large = offsets + 4 * self.count + 8 * (offset & 0x7FFFFFFF)
             offset = struct.unpack_from(">Q", self._index, large)[0]
         return offset
 

@@ -31,9 +31,10 @@ from meshnode.git.process.failure import failure_of
 from meshnode.git.process.queries import CHUNK_BYTES, PLAIN
 from meshnode.git.replica.archive import extract
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS
+from meshnode.git.replica.pack_limits import memory_environment, memory_setting
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
-from meshnode.ports import ImportSource
+from meshnode.ports import ImportSource, Sender
 
 UNPACKED_FACTOR: Final = 4
 """What an archive may grow to, against the largest pack: compressed objects hardly shrink further."""
@@ -75,6 +76,7 @@ class GitUnpacker:
                 ),
                 pack=self._pack(repository, references, found.gap) if references else None,
                 left_out=(*left_out, *found.left_out),
+                sender=Sender.STORAGE,
             )
         finally:
             try:
@@ -102,8 +104,9 @@ class GitUnpacker:
         process = await self._replicas.commands.open(
             ["pack-objects", "--revs", "--stdout", "--delta-base-offset", "-q"],
             git_dir=repository,
-            environment=PLAIN,
+            environment={**PLAIN, **memory_environment(self._push)},
             deadline_ms=PACK_DEADLINE_MS,
+            config=(memory_setting(self._push),),
         )
         async with process:
             process.feed("".join(f"{oid}\n" for oid in sorted(set(references.values()))).encode())

@@ -10,7 +10,7 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import NodeId, parse_ref_name, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.replica.unpacker import GitUnpacker
-from meshnode.ports import Imports, ImportSource, Membership
+from meshnode.ports import Imports, ImportSource, Membership, Sender
 from meshnode.rpc.pipeline.call import Answer, Call
 from meshnode.rpc.pipeline.forward import Route
 from meshnode.rpc.pipeline.forward_stream import LocalUpload, StreamForwarder, upload_of
@@ -55,6 +55,7 @@ class RepositoryImports:
                 default_branch=header.default_branch,
                 pack=pack if header.references else None,
                 left_out=header.left_out,
+                sender=Sender.STORAGE,
             )
             return await self._create(first.header, source, call)
 

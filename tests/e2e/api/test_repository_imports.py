@@ -12,6 +12,8 @@ import pytest
 
 from meshnode.base.errors import InvalidRequest, MeshError, RepositoryExists
 from meshnode.v1 import repository_pb2 as pb
+from tests.adapters.git.replica.costly_packs import chain, pack_of
+from tests.chaos.packs import EMPTY_TREE, make_commit
 from tests.e2e.api.caller import Api
 from tests.e2e.api.oddities import make_oddities
 from tests.e2e.cluster import Cluster, git, list_refs
@@ -248,3 +250,10 @@ def test_nothing_of_a_hostile_archive_is_obeyed(
 def test_upload_without_a_header_is_refused(api: Api) -> None:
     with pytest.raises(MeshError):
         api.stream("RepositoryService/CreateFromBundle", [pb.CreateFromBundleRequest(data=b"x")], pb.CreateResponse)
+
+
+def test_a_bundle_may_have_a_longer_chain_of_deltas_than_a_push(api: Api, name: str) -> None:
+    commit = make_commit(None, "first")
+    header = f"# v2 git bundle\n{commit.oid} refs/heads/main\n\n".encode()
+    bundle = header + pack_of([commit.packed(), EMPTY_TREE.packed(), *chain(2_000)])
+    assert from_bundle(api, bundle, name=f"{name}/deep").position.generation == 1
