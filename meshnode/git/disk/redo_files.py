@@ -5,6 +5,7 @@ Source: syncfs(2), posix_fadvise(2), proc_pid_mountinfo(5).
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
@@ -24,6 +25,8 @@ _SYNCED_AS_A_WHOLE: Final = frozenset({"ext4", "xfs", "tmpfs"})
 """File systems whose syncfs is known to wait for the device; that of FUSE does nothing."""
 _KERNEL_MIN: Final = (5, 8)
 """From here on syncfs tells of what could not be written."""
+_DAMAGE: Final = frozenset({errno.EIO, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST, errno.ENAMETOOLONG})
+"""After these an entry is given up. Others pass, and may be met by all replicas at once: no room, no descriptors, no right."""
 _LISTED_MIN: Final = 16
 """Names in one directory from which on to list it is quicker than to try each."""
 
@@ -65,9 +68,21 @@ def redo_files(top: Path, files: Files) -> None:
     """`write_files` where anything may have become of them: write those that are not as they are to be.
 
     Raises:
-        Corrupt: it is not the replica that they were said of; nothing was changed.
-        OSError: some may have been written.
+        Corrupt: it is not the replica that they were said of, and nothing was changed; or it is so damaged that they never
+            will be written, and some may have been.
+        OSError: for a reason that may pass; some may have been written.
     """
+    try:
+        _redo_files(top, files)
+    except OSError as error:
+        if error.errno not in _DAMAGE:
+            raise
+        raise Corrupt(
+            "a file cannot be made what the log says", cause=error.strerror, path=str(error.filename or "")
+        ) from error
+
+
+def _redo_files(top: Path, files: Files) -> None:
     if STATE in files:
         add_synced_directory(top.parent)
     elif not top.is_dir():

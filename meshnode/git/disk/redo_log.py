@@ -35,8 +35,6 @@ log = logging.getLogger("meshnode.git")
 BYTES_MAX: Final = 64 << 20
 """Where checkpoints fall so far behind, steps sync their own files. It bounds what is unwritten in memory, and what a start reads."""
 _LOCKS: Final = 64
-_DAMAGE: Final = frozenset({errno.EIO, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST, errno.ENAMETOOLONG})
-"""After these an entry is given up. Others pass, and may be met by all replicas at once: no room, no descriptors, no right."""
 
 Halves = Generator[None, None, None]
 """A step for `threads.Batches`: its entry is appended; then that is synced, and the rest done."""
@@ -203,10 +201,7 @@ class RedoLog:
         self._on_redo(key)
         try:
             redo_files(self._layout.repository(key), self._unwritten[key])
-        except (OSError, Corrupt) as error:
-            if isinstance(error, OSError) and error.errno not in _DAMAGE:
-                raise
-            # What that means is found as other damage is.
+        except Corrupt as error:  # what that means is found as other damage is
             log.warning("replica_not_redone", extra={"repository": key.repository, "error": str(error)})
         self._end(key)
 

@@ -266,6 +266,17 @@ async def test_nothing_is_written_into_what_is_not_the_replica_that_the_log_spea
     assert "replica_not_redone" in caplog.messages
 
 
+async def test_a_disk_is_described_though_the_log_cannot_be_written_into_a_replica(node: Node) -> None:
+    await node.push()
+    await node.replicas.checkpoint()
+    await node.push()
+    shutil.rmtree(node.path / "objects" / "pack")
+    (node.path / "objects" / "pack").touch()
+    (node.data / "lock").unlink()  # held by this process
+    (account,), unreadable = describe_disk(node.data)
+    assert (account.key, unreadable) == (KEY, [])
+
+
 async def test_a_pack_that_lacks_what_a_reference_is_to_name_is_not_applied_by_the_log(node: Node) -> None:
     await node.push()
     round_ = node.writes.update({MAIN: "1" * 40}, has_pack=True)
