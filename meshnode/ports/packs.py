@@ -85,6 +85,14 @@ class PackIngest(Protocol):
         """The index that `finish` made, in chunks of at most 512 KiB."""
         ...
 
+    async def check_limits(self) -> None:
+        """Check every entry of a finished pack against the limits of its sender; the index may be on its way meanwhile.
+
+        Raises:
+            InvalidRequest: a file is too large, or a chain of deltas too long. `close` leaves nothing then.
+        """
+        ...
+
     async def check_connected(
         self, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = (), is_for_others: bool = True
     ) -> None:

@@ -125,7 +125,7 @@ class Delivery:
         the draft found nothing to do.
 
         Raises:
-            PackRefused: as `PackIngest.write` and `finish`. InvalidRequest: as `PackIngest.check_connected`.
+            PackRefused: as `PackIngest.write`, `finish` and `check_limits`. InvalidRequest: as `PackIngest.check_connected`.
             MeshError: as `Writer.write`.
         """
         writer, key = self._writer, self.key
@@ -276,9 +276,6 @@ class Delivery:
         )
         try:
             fix = await self._ingest(ingest, pack, shipment)
-            if fix is not None:
-                self.pack_id = self.pack_id or self._name_of(fix)
-                await shipment.ship_index(ingest, StageFix(fix))  # completed over there while this node checks on
             if oids:
                 try:
                     await ingest.check_connected(oids, commits=commits)
@@ -309,9 +306,14 @@ class Delivery:
                     chunk = data[start : start + CHUNK_BYTES]
                     await ingest.write(chunk)
                     await shipment.offer(StageChunk(chunk))
-            return await ingest.finish()
+            fix = await ingest.finish()
+            if fix is not None:
+                self.pack_id = self.pack_id or self._name_of(fix)
+                await shipment.ship_index(ingest, StageFix(fix))  # completed over there while this node checks on
+                await ingest.check_limits()
         except InvalidRequest as error:
             raise PackRefused(error.message, **error.fields) from error
+        return fix
 
     async def _count(self, size_bytes: int) -> None:
         """Look now and then how large a pack may be while it comes. The write slot decides; this saves the bytes."""

@@ -185,6 +185,9 @@ class MemoryIngest:
             if oid not in objects:
                 raise InvalidRequest(OBJECTS_MISSING, oid=oid)
 
+    async def check_limits(self) -> None:
+        """Nothing: objects are no more than their names here."""
+
     async def check_again(self) -> None:
         """Nothing: objects lead nowhere here."""
 

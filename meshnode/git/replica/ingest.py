@@ -175,6 +175,18 @@ class GitIngest:
         finally:
             file.close()
 
+    async def check_limits(self) -> None:
+        """Look at sizes and chains. Raises InvalidRequest."""
+        if (
+            self._gate is None
+            or self._index is None
+            or not self._gate.may_exceed(int.from_bytes(self._head[8:], "big"))
+        ):
+            return
+        self._is_complete = False
+        await on_disk(self._gate.check_entries, self._index)
+        self._is_complete = True
+
     async def check_connected(
         self, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = (), is_for_others: bool = True
     ) -> None:
@@ -291,10 +303,7 @@ class GitIngest:
         found = find_complete_pack(self._quarantine.path)
         if found is None:
             raise MeshError("git left no pack behind")
-        pack, index = found
-        if self._gate is not None:
-            self._gate.check_entries(index)
-        self._index = index
+        pack, self._index = found
         body_end = self._bytes_raw - HASH_BYTES[self._quarantine.object_format]
         tail_max = min(TAIL_BYTES_MAX, self._bytes_max)
         if pack.stat().st_size - body_end > tail_max:

@@ -104,12 +104,14 @@ class PackGate:
         """Note that all has come."""
         self._check_file(self._claim, self._bytes)
 
+    def may_exceed(self, entries: int) -> bool:
+        """Whether the pack that has come is large enough for `check_entries` to find anything."""
+        return entries > self._push.delta_depth_max or self._bytes * _DEFLATE_MAX > self._push.object_bytes_max
+
     def check_entries(self, index: Path) -> None:
-        """Look at the pack that git has indexed, in a thread: 1.5 us and 20 bytes an object. Also raises as `open_pack`."""
+        """Look at the pack that git has indexed, in a thread: 1 us and 20 bytes an object. Also raises as `open_pack`."""
         push = self._push
         with open_pack(index.with_suffix(".pack"), index, self._hash_bytes) as pack:
-            if pack.count <= push.delta_depth_max and self._bytes * _DEFLATE_MAX <= push.object_bytes_max:
-                return
             offsets = pack.offsets()
             largest = pack.largest_among(offsets, stored_bytes_min=push.object_bytes_max // _DEFLATE_MAX)
             self._check_file(largest, self._bytes)

@@ -112,12 +112,13 @@ class PackFile:
         """For each of all `offsets`, the number among them of what it is a delta on; -1 for a whole object."""
         data, found = self._pack, array("i", [-1]) * len(offsets)
         for number, offset in enumerate(offsets):
-            first = data[offset]
+            first = byte = data[offset]
             if first & _DELTA_BITS != _DELTA_BITS:
                 continue
             at = offset
-            while data[at] & 0x80:
+            while byte & 0x80:
                 at += 1
+                byte = data[at]
             if first >> 4 & 7 == OFS_DELTA:
                 found[number] = bisect_left(offsets, offset - self._base_distance(at + 1, offset)[0], 0, number)
             elif (base := self._offset_of(data[at + 1 : at + 1 + self._hash_bytes])) is not None:

@@ -41,6 +41,7 @@ async def take(disk: GitTestDisk, pack: bytes, push: PushSettings | None = None,
         for start in range(0, len(pack), PIECE):
             await arriving.write(pack[start : start + PIECE])
         assert await arriving.finish() is not None
+        await arriving.check_limits()
     finally:
         await arriving.close()
 
