@@ -559,8 +559,8 @@ class NodeEngine:
     async def _on_elsewhere(self, record: Record) -> None:
         """A record names a partition that its family was not known to live in; it may be new."""
         self.family_notes.note(record)
-        self.departure.look_again()
         await self.membership.hear_of(record.partition)
+        self.departure.look_again()  # last: a look before that would not find the family there
 
     def _on_read_again(self) -> None:
         self.age.look_again()

@@ -112,6 +112,31 @@ def test_its_factor_is_lowered_again_online_and_copies_that_are_left_go() -> Non
     play_on_five(story)
 
 
+def test_a_node_that_hears_of_a_family_s_partition_when_it_has_left_that_drops_its_copies() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await populate(cluster)
+        await cluster.clock.sleep(30_000)
+        key, heard = (await cluster.record(FAMILY[0])).key, asyncio.Event()
+
+        async def hold(call: CatalogCall) -> None:
+            if call.operation == "event" and call.keys[0].startswith(keys.RECORDS):
+                await heard.wait()
+
+        for node in ("n1", "n2", "n3"):
+            cluster.engine(node).world.catalog.hook = hold  # type: ignore[attr-defined]
+        await set_factor(cluster, FAMILY[0], 1, at="n4")
+        partition = await cluster.wait_until_replicas(FAMILY[0], 1)
+        (holder,) = partition.replicas
+        drop_after_ms = cluster.engine("n1").departure.settings.drop_after_ms
+        await cluster.clock.sleep(2 * drop_after_ms)
+        assert len([node for node in cluster.nodes.values() if key in node.disk.replicas]) > 1, "not heard yet"
+        heard.set()
+        await cluster.clock.sleep(3 * drop_after_ms)
+        assert [name for name, node in cluster.nodes.items() if key in node.disk.replicas] == [holder]
+
+    play_on_five(story)
+
+
 def test_writes_go_on_while_a_family_moves_out_and_none_is_lost() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await populate(cluster)

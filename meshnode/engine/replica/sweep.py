@@ -130,7 +130,9 @@ class Sweeper:
         with suppress(Corrupt):  # the index tells of it
             record = summarise_record(value)
             partition = self._membership.partitions().get(record.partition)
-            if partition is not None and self._site.own not in partition.members:
+            # Where a family has gone is news to a node that has left its partition since, and still has its copies.
+            is_news = self._records.partition_of(ReplicaKey(record.home, record.repository)) != record.partition
+            if partition is not None and self._site.own not in partition.members and not is_news:
                 return
             if self._is_reading and self._site.own not in record.inconsistent:
                 self._resting.append(record.repository)
