@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshnode.base.ids import HEAD, ObjectId, RefName, RepositoryName, symbolic
 from meshnode.core.round import Round, WriteKind
 from meshnode.git.replica.inheritance import COPIED_MAX
+from meshnode.git.replica.packed_edits import EDITS_MIN
 from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes
 from tests.crash.ledger import Dropped
 from tests.crash.scenario import Scenario
@@ -84,6 +85,19 @@ class LoggedBesideGit(Logged):
         await self.push(site, objects.second, {MAIN: objects.second, NESTED: objects.second})
         await site.publish(writes, await site.vote(writes.update({MAIN: objects.first, NESTED: None})))
         await self.push(site, objects.third, {NESTED.rpartition("/")[0]: objects.third})
+
+
+class LoggedSharedRounds(Logged):
+    """A round moves many references into packed-refs, which only the log has durably; then one is loose again."""
+
+    async def act(self, site: Site) -> None:
+        objects = site.objects
+        names = [MAIN, NESTED, *(RefName(f"refs/heads/w{number}") for number in range(EDITS_MIN))]
+        await self.create(site)
+        await site.stores.reader.snapshot(KEY)
+        await self.push(site, objects.second, dict.fromkeys(names, objects.second))
+        await self.push(site, objects.third, {MAIN: objects.third, SIDE: objects.third})
+        assert "packed-refs" in site.stores.replicas.redo._segments.names_of(KEY)
 
 
 class LoggedCombine(Logged):

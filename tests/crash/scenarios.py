@@ -12,6 +12,7 @@ from tests.crash.logged import (
     LoggedInheritance,
     LoggedPacking,
     LoggedPushes,
+    LoggedSharedRounds,
     LoggedTurns,
 )
 from tests.crash.repairs import (
@@ -91,6 +92,7 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
         LoggedPushes,
         LoggedTurns,
         LoggedBesideGit,
+        LoggedSharedRounds,
         LoggedCombine,
         LoggedPacking,
         LoggedInheritance,

@@ -12,9 +12,10 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextvars import copy_context
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
@@ -33,6 +34,8 @@ RETRY_FULL_MS: Final = 10_000
 """A full disk needs a person or a repack: retrying sooner only adds load."""
 
 _SHORT_BYTES: Final = 16 << 10
+_LISTED_MIN: Final = 8
+"""Names in one directory from which on to list it is quicker than to try each."""
 _FULL: Final = {errno.ENOSPC, errno.EDQUOT}
 
 
@@ -160,6 +163,24 @@ def is_there(path: Place) -> bool:
     except (FileNotFoundError, NotADirectoryError):
         return False
     return True
+
+
+def not_gone(paths: Iterable[str]) -> set[str]:
+    """Those of some files that may be there, where most are not: a directory that many are in, and few others, is listed."""
+    named: dict[str, set[str]] = {}
+    for path in paths:
+        directory, _, name = path.rpartition("/")
+        named.setdefault(directory, set()).add(name)
+    for directory, names in named.items():
+        if len(names) >= _LISTED_MIN:
+            try:
+                with os.scandir(directory) as entries:
+                    listed = [entry.name for entry in islice(entries, 2 * len(names))]
+            except (FileNotFoundError, NotADirectoryError):
+                listed = []
+            if len(listed) < 2 * len(names):
+                names.intersection_update(listed)
+    return {f"{directory}/{name}" for directory, names in named.items() for name in names}
 
 
 def read_file(path: Place) -> bytes | None:

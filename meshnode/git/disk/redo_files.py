@@ -15,7 +15,7 @@ from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import add_synced_directory, read_file, sync_file, write_new
+from meshnode.git.disk.files import add_synced_directory, not_gone, read_file, sync_file, write_new
 from meshnode.git.disk.redo_entries import Files, FileState
 
 STATE: Final = "mesh/state.json"
@@ -27,8 +27,6 @@ _KERNEL_MIN: Final = (5, 8)
 """From here on syncfs tells of what could not be written."""
 _DAMAGE: Final = frozenset({errno.EIO, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST, errno.ENAMETOOLONG})
 """After these an entry is given up. Others pass, and may be met by all replicas at once: no room, no descriptors, no right."""
-_LISTED_MIN: Final = 16
-"""Names in one directory from which on to list it is quicker than to try each."""
 
 Put = Callable[[bytes], None]
 
@@ -134,26 +132,13 @@ def _mode_of(name: str) -> int:
 
 def sync_names(top: Path, names: Iterable[str]) -> None:
     """Make files of a replica durable as they are now, there or not: their bytes, then the directories that name them."""
-    named: dict[str, set[str]] = {}
-    for name in names:
-        directory, _, file = f"{top}/{name}".rstrip("/").rpartition("/")
-        named.setdefault(directory, set()).add(file)
-        if name == STATE:
-            named.setdefault(str(top.parent), set())
-    paths = {f"{directory}/{file}" for directory, files in named.items() for file in _not_gone(directory, files)}
-    for path in (*sorted(paths - named.keys()), *sorted(named, reverse=True)):
+    paths = {f"{top}/{name}".rstrip("/") for name in names}
+    directories = {os.path.dirname(path) for path in paths}
+    if f"{top}/{STATE}" in paths:
+        directories.add(str(top.parent))
+    for path in (*sorted(not_gone(paths) - directories), *sorted(directories, reverse=True)):
         with suppress(FileNotFoundError, NotADirectoryError):
             sync_file(path)
-
-
-def _not_gone(directory: str, files: set[str]) -> set[str]:
-    """Those of a directory's files that may be there. Of many, most are not: rounds that were applied, packs that were combined."""
-    if len(files) < _LISTED_MIN:
-        return files
-    try:
-        return files.intersection(os.listdir(directory))
-    except (FileNotFoundError, NotADirectoryError):
-        return set()
 
 
 def can_sync_all(place: Path) -> bool:

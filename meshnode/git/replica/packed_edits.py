@@ -10,20 +10,23 @@ Source: git's refs/packed-backend.c; packed-refs' header as git writes it.
 
 from __future__ import annotations
 
+import os
 import re
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, ExitStack
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from meshnode.base.errors import Corrupt, TooLarge
-from meshnode.base.ids import ObjectId
+from meshnode.base.ids import ObjectId, RefName
 from meshnode.core.refs import RefEdit
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import read_file, sync_directory
+from meshnode.git.disk.files import not_gone, read_file, sync_directory
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.loose_refs import PACKED_BYTES_MAX, are_brought
-from meshnode.git.replica.packs import open_pack
+from meshnode.git.replica.loose_refs import PACKED_BYTES_MAX, are_in
+from meshnode.git.replica.packs import PackFile, open_pack
 from meshnode.git.replica.ref_lock import RefLock
 
 EDITS_MIN: Final = 4
@@ -31,6 +34,7 @@ EDITS_MIN: Final = 4
 BYTES_PER_EDIT: Final = 128 << 10
 """Size of packed-refs for each edit up to which it is written anew, about 1,600 references: reading and writing so many
 costs what one loose file does."""
+PACKED_REFS: Final = "packed-refs"
 HEADER: Final = b"# pack-refs with: peeled fully-peeled sorted \n"
 TAG_BYTES_MAX: Final = 64 << 10
 """Longest annotated tag that is read for what it leads to."""
@@ -39,6 +43,17 @@ TAGS_MAX: Final = 8
 _TAG: Final = re.compile(rb"object ([0-9a-f]+)\ntype ([a-z]+)\n")
 _RECORD: Final = re.compile(rb"([0-9a-f]+) ([^\n]+)\n(?:\^[0-9a-f]+\n)?")
 
+Opening = Callable[[], AbstractContextManager[PackFile]]
+
+
+class Repacked(NamedTuple):
+    """What packed-refs is to hold after a round."""
+
+    lock: RefLock
+    data: bytes
+    hiding: Sequence[RefEdit]
+    """The edits whose references have a loose file, which is locked, and is to go when `data` is in its place."""
+
 
 def write_together(git_dir: Path, object_format: str, edits: Sequence[RefEdit], pack: str) -> Sequence[RefEdit] | None:
     """Bring references to the `new` of each edit, durably; None where that is not done here, and nothing was changed.
@@ -46,48 +61,62 @@ def write_together(git_dir: Path, object_format: str, edits: Sequence[RefEdit], 
     `pack` is the round's, without a suffix. Returned are the edits whose loose files went, which is not durable yet
     (`refs.sync_loose`). Raises OSError: then all of them may have been moved, or none.
     """
-    hash_bytes = HASH_BYTES[object_format]
-    if len(edits) < EDITS_MIN or not are_brought(edits, pack, hash_bytes):
+    if len(edits) < EDITS_MIN:
         return None
-    peeled = _peeled(edits, pack, hash_bytes)
+    opening = partial(open_pack, f"{pack}.pack", f"{pack}.idx", HASH_BYTES[object_format])
+    with ExitStack() as held:
+        planned = lock_packed(held, git_dir, edits, opening) if are_in(edits, opening()) else None
+        if planned is None:
+            return None
+        planned.lock.write(planned.data)
+        planned.lock.flush()
+        planned.lock.replace()
+        sync_directory(git_dir)
+        for edit in planned.hiding:
+            durable.unlink(git_dir / edit.name, is_missing_fine=True)
+        return planned.hiding
+
+
+def lock_packed(
+    held: ExitStack, git_dir: Path, edits: Sequence[RefEdit], opening: Opening, bytes_max: int = PACKED_BYTES_MAX
+) -> Repacked | None:
+    """Lock packed-refs until `held` ends; None unless it could be, is no longer than `bytes_max`, and each reference is at its
+    edit's `old`. `opening` gives the pack that the edits lead into.
+    """
+    peeled = _peeled(edits, opening)
     if peeled is None:
         return None
-    locks: list[RefLock] = []
     try:
-        try:
-            packed = RefLock.take(git_dir / "packed-refs")
-            locks.append(packed)
-            loose = {edit: value for edit in edits if (value := read_file(f"{git_dir}/{edit.name}")) is not None}
-            locks += [RefLock.take(git_dir / edit.name) for edit in loose]
-        except OSError:  # held, or a name in the way: git says it, or has another way
-            return None
-        data = _read(git_dir / "packed-refs", min(PACKED_BYTES_MAX, BYTES_PER_EDIT * len(edits)))
-        records = None if data is None else _records(data)
-        new = [git_dir / edit.name for edit in edits if edit.old is None]
-        if records is None or any(map(_is_below_file, new)) or not _fits(records, edits, loose):
-            return None
-        for edit in edits:
-            records[edit.name.encode()] = f"{edit.new} {edit.name}\n".encode() + peeled.get(edit, b"")
-        packed.write(HEADER + b"".join([records[name] for name in sorted(records)]))
-        packed.flush()
-        packed.replace()
-        sync_directory(git_dir)
+        lock = RefLock.take(f"{git_dir}/{PACKED_REFS}")
+        held.callback(lock.release)
+        there = not_gone([f"{git_dir}/{edit.name}" for edit in edits])
+        values = {edit: read_file(path) for edit in edits if (path := f"{git_dir}/{edit.name}") in there}
+        loose = {edit: value for edit, value in values.items() if value is not None}
         for edit in loose:
-            durable.unlink(git_dir / edit.name, is_missing_fine=True)
-        return list(loose)
-    finally:
-        for lock in locks:
-            lock.release()
+            held.callback(RefLock.take(git_dir / edit.name).release)
+    except OSError:  # held, or a name in the way: git says it, or has another way
+        return None
+    data = _read(f"{git_dir}/{PACKED_REFS}", min(bytes_max, BYTES_PER_EDIT * len(edits)))
+    records = None if data is None else _records(data)
+    new = [git_dir / edit.name for edit in edits if edit.old is None]
+    if records is None or any(map(_is_below_file, new)) or not _fits(records, edits, loose):
+        return None
+    for edit in edits:
+        records[edit.name.encode()] = f"{edit.new} {edit.name}\n".encode() + peeled.get(edit.name, b"")
+    return Repacked(lock, HEADER + b"".join([records[name] for name in sorted(records)]), list(loose))
 
 
-def _peeled(edits: Sequence[RefEdit], path: str, hash_bytes: int) -> dict[RefEdit, bytes] | None:
+def _peeled(edits: Sequence[RefEdit], opening: Opening) -> dict[RefName, bytes] | None:
     """The lines that say what annotated tags lead to; None where the pack does not tell."""
-    lines: dict[RefEdit, bytes] = {}
+    lines: dict[RefName, bytes] = {}
+    others = [edit for edit in edits if not edit.name.startswith("refs/heads/")]
+    if not others:
+        return lines
     try:
-        with open_pack(f"{path}.pack", f"{path}.idx", hash_bytes) as pack:
-            for edit in edits:
+        with opening() as pack:
+            for edit in others:
                 oid = ObjectId(edit.new or "")
-                if edit.name.startswith("refs/heads/") or pack.kind_of(oid) != "tag":
+                if pack.kind_of(oid) != "tag":
                     continue
                 for _ in range(TAGS_MAX):
                     found = _TAG.match(pack.read(oid, bytes_max=TAG_BYTES_MAX))
@@ -98,20 +127,24 @@ def _peeled(edits: Sequence[RefEdit], path: str, hash_bytes: int) -> dict[RefEdi
                         break
                 else:
                     return None
-                lines[edit] = f"^{oid}\n".encode()
+                lines[edit.name] = f"^{oid}\n".encode()
     except (Corrupt, TooLarge):
         return None
     return lines
 
 
-def _read(path: Path, bytes_max: int) -> bytes | None:
+def _read(path: str, bytes_max: int) -> bytes | None:
     """What packed-refs holds below its header; None where it is long, or not as git writes it today."""
     try:
-        with path.open("rb") as file:
-            data = file.read(bytes_max + 1)
+        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
         return b""
-    return data.removeprefix(HEADER) if len(data) <= bytes_max and data.startswith(HEADER) else None
+    try:
+        size = os.fstat(descriptor).st_size
+        data = os.read(descriptor, size) if size <= bytes_max else b""
+    finally:
+        os.close(descriptor)
+    return data.removeprefix(HEADER) if len(data) == size and data.startswith(HEADER) else None
 
 
 def _records(data: bytes) -> dict[bytes, bytes] | None:

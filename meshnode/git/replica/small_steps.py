@@ -4,17 +4,18 @@
     apply     references are locked and looked at -> pack, references, HEAD, history are written; the journal's files mostly never are
 
 Each step says False where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
-references that git or `packed_edits.py` moves, a history that may be rewritten. The caller holds the replica's lock.
+references that git moves, a long packed-refs, a history that may be rewritten. The caller holds the replica's lock.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from contextlib import ExitStack
+from functools import partial
 from typing import Final
 
-from meshnode.base.ids import HEAD, symbolic_target
+from meshnode.base.ids import HEAD, RefName, symbolic_target
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import Round
 from meshnode.git.disk.files import disk_errors
@@ -25,19 +26,27 @@ from meshnode.git.disk.threads import Batches
 from meshnode.git.replica.history import History, format_line
 from meshnode.git.replica.journal import HASH_BYTES, JournalRecord, format_record, parse_record
 from meshnode.git.replica.loose_refs import are_in, lock_at_start
-from meshnode.git.replica.packed_edits import EDITS_MIN
+from meshnode.git.replica.packed_edits import EDITS_MIN, PACKED_REFS, lock_packed
 from meshnode.git.replica.packs import open_pack_of
+from meshnode.git.replica.ref_lock import RefLock
 from meshnode.git.replica.refs import format_value
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.state import encode_state, state_at_creation
 
-PACK_BYTES_MAX: Final = 256 << 10
+PACK_BYTES_MAX: Final = 1 << 20
 """Largest pack that goes through the log, where it is written twice more."""
+PACKED_REFS_MAX: Final = 2_000
+"""Most references of a replica whose packed-refs goes through the log, each time as a whole."""
+PACKED_BYTES_MAX: Final = 1 << 20
+"""The same in bytes, for names that are very long."""
 _NAME_BYTES_MAX: Final = 250
 """A reference that is no longer can be a file, and so can its lock."""
 _JOURNAL: Final = "mesh/journal"
 _HISTORY: Final = "mesh/history"
 _NEW: Final = [*(FileState(f"{name}/", b"") for name in (*DIRECTORIES, "mesh", _JOURNAL)), FileState(_HISTORY, b"")]
+
+_Locked = tuple[list[FileState], Mapping[RefName, RefLock]]
+"""What the files of references are to be, and the locks that become some of them."""
 
 
 class SmallSteps:
@@ -79,26 +88,47 @@ class SmallSteps:
         if record is None:
             return False
         pack_id, encoded = parse_record(record, round_.round_id)
-        files = self._plan_objects(round_, kept, pack_id) if pack_id else []
-        if files is None:
+        objects = self._plan_objects(round_, kept, pack_id) if pack_id else []
+        if objects is None:
             return False
         is_new = self._redo.is_unwritten(key, STATE)
         with ExitStack() as held:
-            locks = {} if is_new else lock_at_start(held, self._layout.repository(key), round_.edits)
-            if locks is None:
+            refs = (_plan_refs(round_.edits), {}) if is_new else self._lock_refs(held, round_, objects)
+            if refs is None:
                 return False
             end = 0 if is_new else self._replicas.history(key).end()
             history = FileState(_HISTORY, format_line(round_, encoded), end)
-            files += [*_plan_refs(round_.edits), history, FileState(f"{kept}.json", None)]
-            yield from self._redo.write(key, files, {name: lock.put for name, lock in locks.items()})
+            files = [*objects, *refs[0], history, FileState(f"{kept}.json", None)]
+            yield from self._redo.write(key, files, {name: lock.put for name, lock in refs[1].items()})
         return True
+
+    def _lock_refs(self, held: ExitStack, round_: Round, objects: Sequence[FileState]) -> _Locked | None:
+        """Lock what a round changes of the references until `held` ends; None unless they are where it starts."""
+        git_dir = self._layout.repository(round_.key)
+        if len(round_.edits) < EDITS_MIN:
+            locks = lock_at_start(held, git_dir, round_.edits)
+            return None if locks is None else (_plan_refs(round_.edits), locks)
+        if not objects:
+            return None
+        opening = partial(
+            open_pack_of, objects[0].data or b"", objects[1].data or b"", HASH_BYTES[round_.object_format]
+        )
+        packed = lock_packed(held, git_dir, round_.edits, opening, PACKED_BYTES_MAX)
+        if packed is None:
+            return None
+        files = [FileState(PACKED_REFS, packed.data), *(FileState(edit.name, None) for edit in packed.hiding)]
+        return files, {RefName(PACKED_REFS): packed.lock}
 
     def _is_small(self, round_: Round) -> bool:
         """Whether both steps are likely to go by the log: else the second would sync what the first has not."""
-        if len(round_.edits) >= EDITS_MIN or round_.inherited or not self._redo.is_open():
+        if round_.inherited or not self._redo.is_open() or History.may_be_rewritten(round_):
             return False
-        is_plain = all(edit.name == HEAD or (round_.has_pack and _is_plain(edit)) for edit in round_.edits)
-        return is_plain and not History.may_be_rewritten(round_)
+        if len(round_.edits) < EDITS_MIN:
+            return all(edit.name == HEAD or (round_.has_pack and _is_plain(edit)) for edit in round_.edits)
+        known = self._replicas.snapshots.peek(round_.key)
+        if not round_.has_pack or known is None or len(known.refs) + len(round_.edits) > PACKED_REFS_MAX:
+            return False
+        return round_.base_generation > 0 and all(edit.name != HEAD and _is_plain(edit) for edit in round_.edits)
 
     def _plan_journal(self, round_: Round) -> list[FileState]:
         """The files of a round in the journal; none where it is not for the log."""

@@ -20,6 +20,7 @@ from meshnode.git.disk.durable import Change
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.description import describe_disk
 from meshnode.git.replica.pack_writer import write_pack
+from meshnode.git.replica.small_steps import PACKED_REFS_MAX
 from meshnode.git.replica.store import open_stores
 from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import KEY, MAIN, Writes
@@ -58,12 +59,13 @@ class Node:
     def log(self) -> list[Path]:
         return sorted((self.data / "redo").iterdir())
 
-    async def vote(self) -> Round:
-        """Prepare a push of one commit; the first one creates."""
+    async def vote(self, *others: str) -> Round:
+        """Prepare a push of one commit, to `others` as well; the first one creates."""
         file = make_file(str(self.tip).encode())
         tree = make_tree({"a": file})
         commit = make_commit(None, "text", tree)
         changes = {MAIN: commit.oid} if self.tip else {HEAD: symbolic(MAIN), MAIN: commit.oid}
+        changes |= dict.fromkeys(others, commit.oid)
         round_ = self.writes.draft(WriteKind.UPDATE if self.tip else WriteKind.CREATE, changes, has_pack=True)
         small = await self.stores.packs.read_first(make_pack([file, tree, commit]), "sha1", [commit.oid])
         await self.stores.packs.take_whole(KEY, round_.round_id, "sha1", self.stores.packs.join([small], "sha1"))
@@ -74,15 +76,15 @@ class Node:
         self.tip = round_.edits[-1].new
         await self.store.apply(self.writes.publish(round_))
 
-    async def push(self) -> None:
-        await self.apply(await self.vote())
+    async def push(self, *others: str) -> None:
+        await self.apply(await self.vote(*others))
 
-    async def check(self, generation: int) -> None:
+    async def check(self, generation: int, *others: str) -> None:
         """Memory, files and stock git say the same, and nothing is left."""
         state = await self.store.load(KEY)
         assert (state.generation, state.prepared) == (generation, ())
         assert (await self.stores.reader.inspect(KEY, is_deep=False)).state == state
-        assert stock_refs(self.path) == {HEAD: symbolic(MAIN), MAIN: self.tip}
+        assert stock_refs(self.path) == {HEAD: symbolic(MAIN), **dict.fromkeys([MAIN, *others], self.tip)}
         assert await self.stores.reader.fsck(KEY) == []
         assert [*(self.path / "mesh/journal").iterdir(), *self.path.rglob("*.lock"), *self.path.rglob("*.tmp")] == []
 
@@ -108,6 +110,58 @@ async def test_each_step_of_a_push_waits_for_one_sync_and_nothing_is_seen_before
     await node.apply(round_)
     assert node.syncs() == node.log()
     await node.check(2)
+
+
+MANY = [f"refs/heads/w{number}" for number in range(12)]
+
+
+@pytest.fixture
+async def crowded(node: Node) -> Node:
+    """With references that are loose, and a snapshot in memory, as every vote leaves one."""
+    await node.push()
+    await node.push(*MANY[:2])
+    await node.stores.reader.snapshot(KEY)
+    node.syncs()
+    return node
+
+
+async def test_a_round_of_many_references_waits_for_one_sync_in_each_step_too(crowded: Node) -> None:
+    for _ in range(2):
+        await crowded.push(*MANY)
+        assert crowded.syncs() == 2 * crowded.log()
+    assert list((crowded.path / "refs/heads").iterdir()) == []
+    (crowded.path / "packed-refs").write_bytes(b"")  # what a power cut may leave
+    crowded.start()
+    await crowded.check(4, *MANY)
+
+
+async def test_a_long_packed_refs_does_not_go_through_the_log(crowded: Node) -> None:
+    more = [f"refs/heads/more/{number}" for number in range(PACKED_REFS_MAX - len(MANY))]
+    await crowded.push(*more)
+    await crowded.push(*MANY)
+    assert not crowded.replicas.redo.holds(KEY)
+    assert stock_refs(crowded.path)[MANY[-1]] == crowded.tip
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_many_references_that_a_full_disk_did_not_take_move_when_there_is_room(crowded: Node, is_killed):
+    round_ = await crowded.vote(*MANY)
+    crowded.refuse = failing(errno.ENOSPC, {"write"}, "packed-refs.lock")
+    with pytest.raises(Overloaded):
+        await crowded.apply(round_)
+    assert MANY[-1] not in stock_refs(crowded.path)
+    if is_killed:
+        crowded.start()
+    await crowded.check(3, *MANY)
+
+
+async def test_a_reference_that_is_elsewhere_on_disk_keeps_many_out_of_the_log(crowded: Node) -> None:
+    round_ = await crowded.vote(*MANY)
+    (crowded.path / MANY[5]).write_text(f"{crowded.tip}\n")
+    with pytest.raises(Corrupt):
+        await crowded.apply(round_)
+    crowded.start()
+    assert MANY[-1] not in stock_refs(crowded.path)
 
 
 async def test_steps_that_come_together_share_a_sync(node: Node) -> None:
