@@ -9,6 +9,9 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
+MET_MS: Final = 500
+"""How long after writes have met the next one expects company: those that went together are answered together, and their writers come
+back together."""
 _FADING: Final = 0.8
 """What the turns before count for after the next one."""
 _KNOWN_S: Final = 2.0

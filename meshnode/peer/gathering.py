@@ -16,15 +16,12 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
-from meshnode.base.company import CompanyWait
+from meshnode.base.company import MET_MS, CompanyWait
 from meshnode.base.ids import RoundId
 
 TURNS: Final = 60
 """A third of those that a write takes on a busy node."""
 GATHER_MS_MAX: Final = 250
-MET_MS: Final = 500
-"""How long after rounds have met the next one expects company: those that went together are answered together, and their writers come
-back together."""
 ENOUGH_MIN: Final = 2
 ENOUGH_MAX: Final = 16
 """A wait ends with as many rounds as were under way at once since the last one began, within these: for more there may be no

@@ -18,6 +18,7 @@ import grpc
 
 from meshnode.auth.answers import CallFailed
 from meshnode.base.company import CompanyWait
+from meshnode.base.crowds import Crowds
 from meshnode.base.errors import InvalidRequest, MeshError, OutcomeUnknown
 from meshnode.base.ids import NodeId, RepositoryName, parse_node_id
 from meshnode.config import LimitSettings
@@ -36,7 +37,7 @@ CALLS_MAX: Final = 2
 """Most calls under way for one repository: while one is being written, the next one gathers."""
 TURNS: Final = 25
 GATHER_MS_MAX: Final = 60
-"""How long pushes that have met wait for more (`base/company.py`)."""
+"""How long pushes that have met wait for more (`base/crowds.py`)."""
 BYTES_MAX: Final = 2 << 20
 """Most bytes of packs in one call."""
 
@@ -64,7 +65,7 @@ class SmallPacks:
         self._calls: dict[Line, int] = {}
         self._beginning: set[Line] = set()
         """Lines with a call that has not taken its pushes yet."""
-        self._wait = CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX)
+        self._crowds: Crowds[Line] = Crowds(CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX), SMALL_PACKS_MAX)
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def receive(self, node: NodeId, request: TransportRequest, data: bytes) -> TransportReply:
@@ -74,7 +75,7 @@ class SmallPacks:
         line = node, request.name
         self._waiting.setdefault(line, []).append(push)
         self._send_next(line)
-        return _reply_of(await push.report, node)
+        return _reply_of(await self._crowds.join(line, push.report), node)
 
     def _send_next(self, line: Line) -> None:
         """Begin a call for all that wait, unless enough are under way or one is about to take them."""
@@ -90,8 +91,7 @@ class SmallPacks:
     async def _take(self, line: Line) -> list[_Push]:
         """The pushes of the next call."""
         try:
-            if (self._calls[line] > 1 or len(self._waiting[line]) > 1) and (wait_ms := self._wait.begin_ms()):
-                await asyncio.sleep(wait_ms / 1_000)
+            await self._crowds.gather(line, self._waiting[line])
         finally:
             self._beginning.remove(line)
         waiting = [push for push in self._waiting.pop(line) if not push.report.done()]

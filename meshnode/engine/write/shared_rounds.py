@@ -18,6 +18,7 @@ from itertools import chain, zip_longest
 from typing import Final
 
 from meshnode.base.company import CompanyWait
+from meshnode.base.crowds import Crowds
 from meshnode.base.errors import Fenced, MeshError, Overloaded, RepositoryNotFound
 from meshnode.base.ids import HEAD, RefName
 from meshnode.config import LimitSettings
@@ -43,7 +44,7 @@ ROUND_BYTES_MAX: Final = 8 << 20
 """Most bytes that one round brings."""
 TURNS: Final = 25
 GATHER_MS_MAX: Final = 60
-"""How long writes that have met wait for more (`base/company.py`): those that the last round answered are on their way back."""
+"""How long writes that have met wait for more (`base/crowds.py`): those that the last round answered are on their way back."""
 WAITING_MAX: Final = 1_000
 """Most writes that wait for one repository; each holds at most `SMALL_BYTES_MAX`, inflated a megabyte."""
 
@@ -90,7 +91,7 @@ class SharedRounds:
         self._writer = writer
         self._waiting: dict[ReplicaKey, list[SmallWrite]] = {}
         """Writes that wait for their round, for each repository that somebody is at work on."""
-        self._wait = CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX)
+        self._crowds: Crowds[ReplicaKey] = Crowds(CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX), WRITES_MAX)
         self.at_git: Final = PackAdmission(limits)
         """Places for small packs that git has to look at: they came in without one."""
 
@@ -114,7 +115,7 @@ class SharedRounds:
             raise Overloaded("too many writes wait for this repository", retry_after_ms=RETRY_AFTER_MS)
         waiting.append(write)
         try:
-            return await write.answer
+            return await self._crowds.join(key, write.answer)
         finally:
             if write in waiting:
                 waiting.remove(write)
@@ -123,8 +124,7 @@ class SharedRounds:
         """Round after round until nobody waits."""
         try:
             while waiting:
-                if 1 < len(waiting) < WRITES_MAX and (wait_ms := self._wait.begin_ms()):
-                    await self._writer.site.clock.sleep(wait_ms)
+                await self._crowds.gather(key, waiting)
                 try:
                     async with self._writer.slots.hold(key):
                         await self._share(key, waiting)

@@ -1,0 +1,84 @@
+"""Ends a wait for company when everybody is there: writers that were answered together come back together.
+
+    the first is back --> were there several a moment ago? --> it waits until as many do, or `CompanyWait` is over
+
+So those who write in a closed loop stay one round, and nobody stands idle for writers that do not exist.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Sized
+from typing import Final, Generic, TypeVar
+
+from meshnode.base.company import MET_MS, CompanyWait
+from meshnode.base.lru import LruCache
+from meshnode.base.quick_dataclass import dataclass
+
+K = TypeVar("K")
+T = TypeVar("T")
+
+PLACES_MAX: Final = 10_000
+"""One that is forgotten begins without a wait."""
+
+
+@dataclass(eq=False, slots=True)
+class _Crowd:
+    """The writers of one place."""
+
+    inside: int = 0
+    most: int = 0
+    """Most that were inside at once since the last wait ended."""
+    most_before: int = 0
+    """The same between that wait and the one before it."""
+    left_s: float = -math.inf
+    on_entry: Callable[[], None] | None = None
+
+
+class Crowds(Generic[K]):
+    """The writers of many places; at each, one waits for the others at a time."""
+
+    def __init__(self, wait: CompanyWait, enough: int) -> None:
+        """No more than `enough` are waited for."""
+        self._wait = wait
+        self._enough = enough
+        self._crowds: LruCache[K, _Crowd] = LruCache(PLACES_MAX)
+
+    async def join(self, place: K, answer: Awaitable[T]) -> T:
+        """Count as a writer of a place until `answer` is there. The caller is among those who wait there already."""
+        crowd = self._crowds.get(place)
+        if crowd is None:
+            self._crowds.put(place, crowd := _Crowd())
+        crowd.inside += 1
+        crowd.most = max(crowd.most, crowd.inside)
+        if crowd.on_entry is not None:
+            crowd.on_entry()
+        try:
+            return await answer
+        finally:
+            crowd.inside -= 1
+            crowd.left_s = asyncio.get_running_loop().time()
+
+    async def gather(self, place: K, waiting: Sized) -> None:
+        """Return when no more are to be waited for beside those who are `waiting`, which grows meanwhile."""
+        crowd = self._crowds.get(place)
+        if crowd is None:
+            return
+        expected = min(max(crowd.most, crowd.most_before), self._enough)
+        if expected > 1 and asyncio.get_running_loop().time() - crowd.left_s < MET_MS / 1_000:
+            wait_ms = self._wait.begin_ms()
+            if wait_ms and len(waiting) < expected:
+                await _wait_until(crowd, lambda: len(waiting) >= expected, wait_ms)
+        crowd.most_before, crowd.most = crowd.most, crowd.inside
+
+
+async def _wait_until(crowd: _Crowd, are_all_there: Callable[[], bool], time_ms: int) -> None:
+    over = asyncio.Event()
+    timer = asyncio.get_running_loop().call_later(time_ms / 1_000, over.set)
+    crowd.on_entry = lambda: over.set() if are_all_there() else None
+    try:
+        await over.wait()
+    finally:
+        crowd.on_entry = None
+        timer.cancel()

@@ -1,0 +1,74 @@
+"""Waits for company end when everybody is back, and nobody waits for writers that have gone."""
+
+from __future__ import annotations
+
+import asyncio
+
+from meshnode.base.company import MET_MS
+from meshnode.base.crowds import Crowds
+from tests.sim.virtual_time import run_virtual
+
+WAIT_MS = 60
+ENOUGH = 8
+
+
+class Busy:
+    def begin_ms(self) -> int:
+        return WAIT_MS
+
+
+class Place:
+    def __init__(self) -> None:
+        self.crowds = Crowds(Busy(), ENOUGH)
+
+    async def round(self, writers: int, *, apart_ms: int = 1) -> tuple[int, int]:
+        """Have writers come one after the other; how many the wait ended with, and after how many milliseconds."""
+        loop, waiting = asyncio.get_running_loop(), []
+        answer, is_begun = loop.create_future(), asyncio.Event()
+
+        async def write(number: int) -> None:
+            await asyncio.sleep(number * apart_ms / 1_000)
+            waiting.append(number)
+            is_begun.set()
+            await self.crowds.join("here", answer)
+
+        tasks, began_s = [asyncio.create_task(write(number)) for number in range(writers)], loop.time()
+        await is_begun.wait()
+        await self.crowds.gather("here", waiting)
+        found = len(waiting), round(1_000 * (loop.time() - began_s))
+        await asyncio.sleep(writers * apart_ms / 1_000)
+        answer.set_result(None)
+        await asyncio.gather(*tasks)
+        return found
+
+
+def rounds(*writers: int, apart_ms: int = 1, pause_ms: int = 0) -> list[tuple[int, int]]:
+    async def run() -> list[tuple[int, int]]:
+        place, found = Place(), []
+        for count in writers:
+            found.append(await place.round(count, apart_ms=apart_ms))
+            await asyncio.sleep(pause_ms / 1_000)
+        return found
+
+    return run_virtual(run())
+
+
+def test_a_lone_writer_never_waits() -> None:
+    assert rounds(1, 1, 1) == [(1, 0)] * 3
+
+
+def test_the_wait_ends_with_the_last_of_those_who_were_there_before() -> None:
+    assert rounds(5, 5, 5) == [(1, 0), (5, 4), (5, 4)]
+
+
+def test_no_more_are_waited_for_than_are_enough() -> None:
+    assert rounds(20, 20)[1] == (ENOUGH, ENOUGH - 1)
+
+
+def test_slow_writers_are_not_waited_for_beyond_the_limit() -> None:
+    assert rounds(5, 5, apart_ms=40)[1] == (2, WAIT_MS)
+
+
+def test_writers_that_have_gone_cost_two_waits_and_none_after_a_pause() -> None:
+    assert rounds(5, 1, 1, 1) == [(1, 0), (1, WAIT_MS), (1, WAIT_MS), (1, 0)]
+    assert rounds(5, 1, pause_ms=MET_MS + 1) == [(1, 0), (1, 0)]
