@@ -6,11 +6,13 @@ import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
 
+from meshnode.config import ReplicationSettings
+from meshnode.engine.write.early_applies import PAUSE_MS
 from meshnode.engine.write.lone_writers import IN_A_ROW
 from tests.sim.memory_cluster import MemoryCluster
 from tests.sim.pushes import in_pieces, push_bytes, request
 from tests.sim.test_cluster import NAME, play
-from tests.sim.test_shared_rounds import begin, branch, oid
+from tests.sim.test_shared_rounds import begin, branch, oid, together
 from tests.sim.test_slow_leaders import SlowLeaders
 
 
@@ -64,6 +66,23 @@ def test_writers_at_all_nodes_stay_with_one_leader() -> None:
             return {await led_by(cluster, everyone[place % 3], 100 * place + number) for number in range(1, 11)}
 
         assert await asyncio.gather(*map(writer, range(6))) == [{everyone[0]}] * 6
+
+    play(story)
+
+
+def test_a_node_that_hands_a_push_on_applies_the_last_shared_round_without_word_of_it() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        usual, own, other = await nodes(cluster)
+        cluster.engine(usual).transport.writer.driver.settings = replace(ReplicationSettings(), answer_first_ms=1_000)
+        await together(cluster, usual, *([(branch(number), "", oid(number))] for number in range(1, 5)))
+        record = await cluster.record(NAME)
+        refused = push_bytes([(branch(1), oid(7), oid(8))])
+        wanted = replace(request(NAME), is_small=True, is_forwarded=False)
+        reply = await cluster.engine(own).transport.receive_pack(wanted, in_pieces(refused))
+        assert b"ng " in b"".join([data async for data in reply.body]), "no further round tells of it"
+        await cluster.clock.sleep(10 * PAUSE_MS)
+        states = [await cluster.engine(node).replicas.load(record.key) for node in (own, other)]
+        assert [state.generation for state in states] == [record.generation, record.generation - 1]
 
     play(story)
 

@@ -36,6 +36,7 @@ from meshnode.engine.replica.readers import Readers
 from meshnode.engine.write.api_writes import ApiWrites
 from meshnode.engine.write.begun_answer import begun
 from meshnode.engine.write.delivery import Delivery
+from meshnode.engine.write.early_applies import EarlyApplies
 from meshnode.engine.write.first_push import FirstPush
 from meshnode.engine.write.lone_writers import LoneWriters
 from meshnode.engine.write.push import PushRun
@@ -76,6 +77,9 @@ class GitTransport:
     fetch_protocol: FetchProtocol
     readers: Readers
     _lone: LoneWriters = field(default_factory=LoneWriters, init=False)
+
+    def __post_init__(self) -> None:
+        self._early = EarlyApplies(self.writer.replicas, self.site.clock)
 
     async def info_refs(self, request: TransportRequest, service: GitService) -> TransportReply:
         """The advertisement that starts a fetch or a push."""
@@ -227,6 +231,8 @@ class GitTransport:
         )
         work = self.remote.receive_small_pack(node, replace(request, is_forwarded=True), data)
         asked = self.site.supervisor.spawn("push-handed-over", work)
+        if known is not None:
+            self._early.note(known)
         try:
             await asyncio.wait({asked}, timeout=KEEP_ALIVE_S)
             if asked.done():
