@@ -17,6 +17,7 @@ from meshnode.config import LimitSettings
 from meshnode.core.formats import POSITIONS
 from meshnode.core.keys import RECORDS
 from meshnode.core.round import ReplicaKey, carrier_of
+from meshnode.engine.ground.activity import BUSY_WRITES
 from meshnode.engine.replica.write_log import Selection
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.pack_admission import PackAdmission
@@ -96,6 +97,16 @@ def test_pushes_that_keep_coming_to_a_busy_node_gather_and_none_waits_much_longe
         rounds = (await cluster.wait_until_consistent(NAME)).generation - before
         assert rounds < 40, "without a wait they are twice as many"
         assert max(times_s) < 0.15
+
+    play(story)
+
+
+def test_each_write_of_a_round_counts_for_whether_a_node_is_busy() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        before = await begin(cluster)
+        await together(cluster, "n1", *([(branch(number), "", oid(number))] for number in range(1, BUSY_WRITES + 1)))
+        assert (await cluster.record(NAME)).generation - before < 5
+        assert all(cluster.engine(node).activity.is_busy() for node in cluster.nodes)
 
     play(story)
 

@@ -15,7 +15,7 @@ from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_OBJECTS, PackFacts, size_of
 from meshnode.engine.ground.activity import BUSY_WRITES
-from meshnode.engine.replica.upkeeper import AT_REST_MS, BUSY_FACTOR, TURN_MS
+from meshnode.engine.replica.upkeeper import AT_REST_BUSY_MS, AT_REST_MS, BUSY_FACTOR, TURN_MS
 from meshnode.git.memory.store import MemoryReplicaStore
 from meshnode.ports import Trouble, UpkeepReport
 from tests.sim.memory_cluster import MemoryCluster
@@ -333,6 +333,26 @@ def test_what_a_flood_of_pushes_left_becomes_one_pack_when_it_is_over(size: int,
         await cluster.clock.sleep(5 * AT_REST_MS)
         assert [one.count == 1 for one in packs.values()] == [is_one] * 3
         assert not cluster.engine("n1").upkeeper.site.supervisor.count("upkeep-at-rest")
+
+    play(story, count=0)
+
+
+@pytest.mark.parametrize("busy_ms", [AT_REST_BUSY_MS // 2, AT_REST_BUSY_MS])
+def test_a_node_that_is_busy_with_others_puts_that_off_for_a_minute_at_most(busy_ms: int) -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        async def write_elsewhere(time_ms: int) -> None:
+            for _ in range(time_ms // 500):
+                cluster.engine("n1").upkeeper.activity.note_write(BUSY_WRITES)
+                await cluster.clock.sleep(500)
+
+        for one in packs.values():
+            one.took_ms = 100
+            one.add(10 * AT_REST_OBJECTS)
+        await push(cluster, packs, each_ms=AT_REST_MS // 2, for_ms=50 * AT_REST_MS, size=AT_REST_OBJECTS // 50)
+        await write_elsewhere(busy_ms - AT_REST_MS)
+        assert [one.count == 1 for one in packs.values()] == [False, True, True]
+        await (write_elsewhere if busy_ms == AT_REST_BUSY_MS else cluster.clock.sleep)(3 * AT_REST_MS)
+        assert packs["n1"].count == 1
 
     play(story, count=0)
 

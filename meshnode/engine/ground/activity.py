@@ -118,10 +118,10 @@ class NodeActivity:
         """Call this node drained only where `counter` says 0: work of the kind that a draining node does not begin."""
         self._work_counters.append(counter)
 
-    def note_write(self) -> None:
-        """Note that this node takes part in a write just now."""
+    def note_write(self, count: int = 1) -> None:
+        """Note that this node takes part in a write just now, or in several that share a round."""
         self._written_ms = self._clock.monotonic_ms()
-        self._worked_ms.append(self._written_ms)
+        self._worked_ms.extend([self._written_ms] * count)
 
     def note_catch_up(self) -> None:
         """Note that another node asks for writes that it has missed: as urgent as they were, though no user waits."""

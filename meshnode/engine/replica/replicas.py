@@ -171,7 +171,7 @@ class Replicas:
         for effect in effects:
             match effect:
                 case rules.Journal(round_):
-                    self.activity.note_write()
+                    self.activity.note_write(len(round_.shares) or 1)
                     try:
                         await self.disk.store.prepare(round_)
                     except Corrupt as lost:  # an Abort was faster than the vote: the replica itself is whole

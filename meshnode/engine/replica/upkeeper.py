@@ -2,7 +2,7 @@
 
     a pack comes in --counted--> `upkeep.packs_min` there: look --> something to combine? --> the repository's turn --> combine
     the first pack since the start, or one with everything there is: look, as nobody knows what is there
-    packs were combined, and then none came for a moment: look whether one is to be made of all
+    packs were combined, and then none came for a moment (on a busy node, a minute): look whether one is to be made of all
     every `upkeep.interval_ms`: look at replicas that were written to since the last look, or where it led to nothing
     after a start, and once a day: look at all of them; what came before this node started was not counted
     each look ends with the references: where many have a file each, they are packed
@@ -67,6 +67,8 @@ BUSY_FACTOR: Final = 2
 """A node that is busy with writes lets so many times the packs come: most of what a small combination costs is the same for any number."""
 AT_REST_MS: Final = 2_000
 """Time without a new pack after which a flood of them is taken to be over."""
+AT_REST_BUSY_MS: Final = 60_000
+"""The same while the node is busy with writes to others: what is done at rest is for clones, and would take from those."""
 GRAPH_PACKS: Final = 240
 """Packs that are combined before the commit graph is written again: git reads what it does not hold from the objects."""
 
@@ -180,7 +182,9 @@ class Upkeeper:
 
     def _await_rest(self, key: ReplicaKey) -> None:
         async def then_keep_up() -> None:
-            while self._flooded[key]:
+            rested_ms = 0
+            while self._flooded[key] or (self.activity.is_busy() and rested_ms < AT_REST_BUSY_MS):
+                rested_ms = AT_REST_MS + (0 if self._flooded[key] else rested_ms)
                 self._flooded[key] = False
                 await self.site.clock.sleep(AT_REST_MS)
             del self._flooded[key]
