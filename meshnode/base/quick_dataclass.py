@@ -3,6 +3,7 @@
 `dataclasses.dataclass` compiles six functions for each class. Here it is asked for the fields and slots alone; `__init__` is
 compiled, and what compares, hashes, prints and guards an instance is written once, for all classes. `replace`, `fields`,
 `asdict`, patterns, pickling and hypothesis work as ever; type checkers see the original.
+The `replace` of this module is for code that runs for each write.
 
 Rule: `frozen`, `eq`, `slots` and `kw_only` are known here, and a frozen class has no subclass that sets more attributes.
 Source: https://github.com/python/cpython/blob/3.11/Lib/dataclasses.py
@@ -14,11 +15,12 @@ import dataclasses
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import MISSING, Field, FrozenInstanceError
+from functools import cache
 from operator import attrgetter
 from reprlib import recursive_repr
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 
-__all__ = ["dataclass"]
+__all__ = ["dataclass", "replace"]
 
 T = TypeVar("T")
 
@@ -67,10 +69,25 @@ def _make(
     return make if cls is None else make(cls)
 
 
+def _replace(original: T, /, **changes: object) -> T:
+    """As `dataclasses.replace`, which goes through the fields each time: a push makes ten such copies."""
+    return _copier(type(original))(original, **changes)  # type: ignore[no-any-return, arg-type]
+
+
+@cache
+def _copier(cls: type) -> Callable[..., Any]:
+    """Compile `cls(a=original.a if a is left out else a, ...)`."""
+    names = [field.name for field in dataclasses.fields(cls) if field.init]
+    arguments = "".join(f", {name}=__left_out__" for name in names)
+    values = ", ".join(f"{name}=__original__.{name} if {name} is __left_out__ else {name}" for name in names)
+    text = f"lambda __original__, /{arguments}: __class_of__({values})"
+    return eval(text, {"__left_out__": _LEFT_OUT, "__class_of__": cls})  # type: ignore[no-any-return]  # noqa: S307 - names of fields
+
+
 if TYPE_CHECKING:
-    from dataclasses import dataclass
+    from dataclasses import dataclass, replace
 else:
-    dataclass = _make
+    dataclass, replace = _make, _replace
 
 
 def _init(cls: type, fields: Sequence[Field[Any]], *, is_frozen: bool) -> Callable[..., None]:

@@ -7,7 +7,6 @@ objects of the running program. `base_generation` and `base_round_id` together n
 from __future__ import annotations
 
 from collections.abc import Iterable, Sized
-from dataclasses import replace
 from enum import Enum
 from typing import Final, NamedTuple
 
@@ -29,7 +28,7 @@ from meshnode.base.ids import (
     parse_repository_name,
     parse_round_id,
 )
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.quick_dataclass import dataclass, replace
 from meshnode.core.decoding import Fields, decode, optional_text
 from meshnode.core.formats import INHERITED_REFS, SHARED_ROUNDS, level_of
 from meshnode.core.keys import encode_json

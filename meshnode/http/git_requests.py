@@ -14,7 +14,6 @@ import asyncio
 import uuid
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from dataclasses import replace
 from typing import Final
 
 from aiohttp import web
@@ -22,6 +21,7 @@ from aiohttp import web
 from meshnode.base.errors import DeadlineExceeded, MeshError, OutcomeUnknown, Overloaded
 from meshnode.base.ids import NodeId
 from meshnode.base.iterators import close
+from meshnode.base.quick_dataclass import replace
 from meshnode.config import Config
 from meshnode.engine.write.pack_admission import NODE_LIMIT, REPOSITORY_LIMIT, PackAdmission
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX

@@ -8,7 +8,6 @@ A replica at generation 0 is being created or filled: it answers nothing and vot
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from itertools import pairwise
 
 from meshnode.base.errors import Corrupt, InvariantViolated, ReplicaBehind, RepositoryNotFound
@@ -21,6 +20,7 @@ from meshnode.base.ids import (
     parse_repository_name,
     parse_round_id,
 )
+from meshnode.base.quick_dataclass import replace
 from meshnode.base.quick_json import format_indented_json
 from meshnode.core.decoding import Fields, decode
 from meshnode.core.formats import level_of

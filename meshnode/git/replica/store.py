@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Container, Mapping, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -15,6 +15,7 @@ from typing import TypeVar
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvariantViolated, MeshError, Overloaded
 from meshnode.base.ids import ObjectId, PartitionId, RefName, RefValue, RoundId, symbolic_target
+from meshnode.base.quick_dataclass import replace
 from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind

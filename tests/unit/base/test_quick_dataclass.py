@@ -12,6 +12,7 @@ from typing import ClassVar
 import pytest
 
 from meshnode.base.quick_dataclass import dataclass as quick
+from meshnode.base.quick_dataclass import replace as quick_replace
 
 BOTH = pytest.mark.parametrize("dataclass", [dataclasses.dataclass, quick], ids=["standard", "quick"])
 
@@ -171,3 +172,15 @@ def test_others_inherit_from_it_as_from_the_standard_one(dataclass) -> None:
         @dataclass()
         class Thawed(Sealed):
             more: int = 1
+
+
+@BOTH
+@OPTIONS
+def test_the_quick_replace_makes_the_copy_that_the_standard_one_does(dataclass, options) -> None:
+    original = make(dataclass, **options)(number=2, name="two", words=["a"])
+    for changes in ({}, {"number": 3}, {"name": None, "note": "n"}):
+        assert astuple(quick_replace(original, **changes)) == astuple(replace(original, **changes))
+    assert quick_replace(original).words is original.words
+    for name in ("size", "unknown"):
+        with pytest.raises(TypeError, match=name):
+            quick_replace(original, **{name: 1})
