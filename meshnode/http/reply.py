@@ -17,7 +17,7 @@ import socket
 import struct
 import termios
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from typing import Final
 
 from aiohttp import web
@@ -38,6 +38,9 @@ SERVER: Final = "meshnode"
 
 _SMALL_BODY_BYTES: Final = 1 << 20
 """A refused body of a known length up to this is read first, so that the connection can be used again."""
+
+_SHORT_BYTES: Final = 4 << 10
+"""Far less than a transport holds before it has its writer wait."""
 
 _LOOKS: Final = 4
 """How often in `idle_ms` a waiting writer looks whether the reader took something."""
@@ -97,7 +100,7 @@ class ReplyWriter:
 
     async def finish(self) -> None:
         """End an answer that was started; then read away what is left of the request, or close. Raises as `write`."""
-        async with self._retry():
+        async with nullcontext() if self._is_taken_at_once() else self._retry():
             await self.response.write_eof()
         if not is_read(self._request) and not await discard(self._request, self._bounds):
             self.response.force_close()
@@ -132,6 +135,11 @@ class ReplyWriter:
         if self._request.version < (1, 1):
             _socket_of(transport).setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
         transport.abort()
+
+    def _is_taken_at_once(self) -> bool:
+        """Whether the rest of the answer fits the connection's buffer, so that nobody waits for the reader."""
+        transport = self._request.transport
+        return self.bytes_out <= _SHORT_BYTES and transport is not None and not transport.get_write_buffer_size()
 
     def _is_worth_reading(self) -> bool:
         length = self._request.content_length

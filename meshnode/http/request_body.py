@@ -113,8 +113,12 @@ class RequestBody:
         """The next bytes off the connection, b"" at the end."""
         await self._send_continue()
         try:
-            async with asyncio.timeout(self._bounds.idle_ms / 1_000):
-                piece = await self._request.content.read(self._bounds.held_bytes)
+            reading = self._request.content.read(self._bounds.held_bytes)
+            if is_read(self._request):
+                piece = await reading
+            else:
+                async with asyncio.timeout(self._bounds.idle_ms / 1_000):
+                    piece = await reading
         except TimeoutError as error:
             raise Refused(408, "the request's body stalled") from error
         except _BROKEN as error:

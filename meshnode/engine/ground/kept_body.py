@@ -34,24 +34,28 @@ class KeptBody:
         return self
 
     async def __anext__(self) -> bytes:
-        if self._is_enough:
-            raise StopAsyncIteration
-        self._is_reading = True
         try:
             async with asyncio.timeout(None) as self._waiting:
-                piece = await anext(self._body)
-        except StopAsyncIteration:
-            self._is_read = True
-            raise
-        except MeshError as error:
-            self.failure = error
-            raise
+                return await self._read()
         except TimeoutError:
             if not self._is_enough:
                 raise
             raise StopAsyncIteration from None
         finally:
             self._waiting = None
+
+    async def _read(self) -> bytes:
+        if self._is_enough:
+            raise StopAsyncIteration
+        self._is_reading = True
+        try:
+            piece = await anext(self._body)
+        except StopAsyncIteration:
+            self._is_read = True
+            raise
+        except MeshError as error:
+            self.failure = error
+            raise
         self._is_reading = False
         if self._size_bytes <= KEPT_BYTES_MAX:
             self._pieces.append(piece)
@@ -68,7 +72,7 @@ class KeptBody:
         """Read what no leader has asked for yet; whether all of it came and was kept."""
         with suppress(StopAsyncIteration, MeshError):
             while not self._is_read and not self._is_reading and self._size_bytes <= KEPT_BYTES_MAX:
-                await anext(self)
+                await self._read()
         return (self._is_read or self._is_enough) and self._size_bytes <= KEPT_BYTES_MAX
 
     def can_go_on(self) -> bool:

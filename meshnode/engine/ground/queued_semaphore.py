@@ -55,10 +55,15 @@ class QueuedSemaphore:
         """Requests in the line."""
         return len(self._line)
 
+    def take_if_free(self) -> bool:
+        """Take a place where that needs no wait; whether it did."""
+        is_free = not self._line and self._taken < self._places()
+        self._taken += is_free
+        return is_free
+
     async def acquire(self) -> None:
         """Take a place, or wait in the line for one. Raises Overloaded where the line is full."""
-        if not self._line and self._taken < self._places():
-            self._taken += 1
+        if self.take_if_free():
             return
         if len(self._line) >= self._queue_max():
             raise self.overloaded("too many requests wait")

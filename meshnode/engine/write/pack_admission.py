@@ -94,9 +94,10 @@ class PackAdmission:
     @asynccontextmanager
     async def small_place(self) -> AsyncIterator[None]:
         """Hold a place for a small push. Raises Overloaded as `place`."""
-        held: list[QueuedSemaphore] = []
+        held = [self._small] if self._small.take_if_free() else []
         try:
-            await self._take(held, self._small)
+            if not held:
+                await self._take(held, self._small)
             yield
         finally:
             for taken in held:
