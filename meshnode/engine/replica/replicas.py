@@ -306,6 +306,12 @@ class Replicas:
             if record is not None:
                 await self.settle(key, record)
 
+    async def catch_up_with(self, record: Record) -> None:
+        """`catch_up` to the generation of a record that is at hand."""
+        state = await self.load(record.key)
+        if state is not None and state.prepared and state.generation < record.generation:
+            await self.settle(record.key, record)
+
     async def apply_published(self, key: ReplicaKey, published: Sequence[Round]) -> bool:
         """Apply what the journal holds of a consistent peer's history; whether that was anything."""
         async with self.locks.hold(key):

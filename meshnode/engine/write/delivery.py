@@ -132,7 +132,7 @@ class Delivery:
         first = self.round_id
         if self._record is not None:
             # What comes may lean on what the last write brought, and that is applied a moment after its answer.
-            await writer.replicas.catch_up(key, self._record.generation)
+            await writer.replicas.catch_up_with(self._record)
         line: AbstractAsyncContextManager[None] = nullcontext()
         is_small = len(edits) + len(deleted) <= SHARED_CHANGES_MAX and not shallow
         whole: WholePack | None = None

@@ -40,4 +40,4 @@ class EarlyApplies:
     async def _apply(self, record: Record) -> None:
         await self._clock.sleep(PAUSE_MS)
         with suppress(MeshError):  # the next vote meets the same, and tells of it
-            await self._replicas.catch_up(record.key, record.generation)
+            await self._replicas.catch_up_with(record)
