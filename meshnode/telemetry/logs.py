@@ -49,6 +49,12 @@ _FIXED: Final = frozenset({"time", "level", "logger", "event", "traceback"})
 _STANDARD: Final = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName", "fields"}
 
 
+class _Event(logging.LogRecord):
+    """A record of an `EventLogger`: all that it has to say is in one place."""
+
+    fields: Mapping[str, object]
+
+
 class EventLogger:
     """A logger whose calls take an event's name and its fields."""
 
@@ -84,7 +90,7 @@ class EventLogger:
         if self._target.isEnabledFor(level):
             # Not `Logger.log`: it searches the stack for a file and a line, which no line of ours shows.
             raised = None if error is None else (type(error), error, error.__traceback__)
-            record = logging.LogRecord(self._target.name, level, "", 0, event, None, raised)
+            record = _Event(self._target.name, level, "", 0, event, None, raised)
             record.fields = fields
             self._target.handle(record)
 
@@ -128,9 +134,7 @@ class JsonFormatter(logging.Formatter):
             value = variable.get()
             if value:
                 line[name] = value
-        extra = {name: value for name, value in vars(record).items() if name not in _STANDARD}
-        fields = getattr(record, "fields", None)
-        for name, value in {**extra, **(fields if isinstance(fields, Mapping) else {})}.items():
+        for name, value in _fields_of(record).items():
             kind = type(value)
             if kind in _AS_THEY_ARE:
                 plain = value
@@ -140,6 +144,14 @@ class JsonFormatter(logging.Formatter):
         if record.exc_info and record.exc_info[0] is not None:
             line["traceback"] = redact(self.formatException(record.exc_info))[-8 * FIELD_CHARACTERS_MAX :]
         return format_ascii_json(line)
+
+
+def _fields_of(record: logging.LogRecord) -> Mapping[str, Any]:
+    if type(record) is _Event:
+        return record.fields
+    extra = {name: value for name, value in vars(record).items() if name not in _STANDARD}
+    fields = getattr(record, "fields", None)
+    return {**extra, **(fields if isinstance(fields, Mapping) else {})}
 
 
 class _Surviving(logging.StreamHandler[Any]):

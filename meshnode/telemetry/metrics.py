@@ -278,7 +278,7 @@ class Metrics:
     @contextmanager
     def pack_in_flight(self, service: str) -> Iterator[None]:
         """An "upload-pack" or "receive-pack" is running inside."""
-        gauge = self._packs.labels(service)
+        gauge = _series(self._packs, service)
         gauge.inc()
         try:
             yield

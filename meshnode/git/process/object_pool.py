@@ -139,8 +139,8 @@ class ObjectPool:
         source = key, self._birth(key)
         found = self._cache.contents(source, names)
         room = bytes_max - sum([len(raw.data) for raw in found if raw is not None])
-        times = Counter([name for name, raw in zip(names, found, strict=True) if raw is None])
-        if times and room >= 0:
+        if None in found and room >= 0:
+            times = Counter([name for name, raw in zip(names, found, strict=True) if raw is None])
             answers: dict[str, RawObject] = {}
             async with self._batch(source) as batch:
                 for asked in portions_of(list(times)):

@@ -34,6 +34,7 @@ _HEADER: Final = struct.Struct(">4sII")
 _VERSION: Final = 2
 _ENTRY_BYTES_MIN: Final = 9
 """One byte of header, eight of an empty deflated stream."""
+_HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
 _CODES: Final = {kind: code for code, kind in KINDS.items()}
 
 
@@ -116,7 +117,7 @@ class SmallPack:
             raise _Odd
         if count > (end - _HEADER.size) // _ENTRY_BYTES_MIN:
             raise InvalidRequest("the pack is too short for the objects that it claims", objects=count, bytes=len(data))
-        if not 0 < count <= OBJECTS_MAX or _checksum(self._object_format, data[:end]) != data[end:]:
+        if not 0 < count <= OBJECTS_MAX or checksum_of(self._object_format, data[:end]) != data[end:]:
             raise _Odd
         at = _HEADER.size
         for _ in range(count):
@@ -220,7 +221,7 @@ def object_id(object_format: str, kind: str, content: bytes) -> ObjectId:
             return ObjectId(str(pygit2.hash(content)))
         except (pygit2.GitError, ValueError) as error:
             raise Corrupt("content was made to have another object's id") from error
-    return ObjectId(_checksum(object_format, b"%s %d\0" % (kind.encode(), len(content)) + content).hex())
+    return ObjectId(checksum_of(object_format, b"%s %d\0" % (kind.encode(), len(content)) + content).hex())
 
 
 def format_entry(kind: str, content: bytes) -> bytes:
@@ -237,5 +238,6 @@ def format_entry(kind: str, content: bytes) -> bytes:
     return bytes(header) + zlib.compress(content, 1)
 
 
-def _checksum(object_format: str, data: bytes) -> bytes:
-    return hashlib.new(object_format, data, usedforsecurity=False).digest()
+def checksum_of(object_format: str, data: bytes) -> bytes:
+    """The hash that ids, packs and indexes of this format have."""
+    return _HASHES[object_format](data, usedforsecurity=False).digest()

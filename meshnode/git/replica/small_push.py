@@ -27,6 +27,7 @@ from meshnode.ports import ObjectInfo, ObjectKind, Objects, RawObject
 _BYTES_PER_ITEM: Final = 16
 """Bytes of a pack that `in_background` counts as one item: up to 16 KB are read on the loop, in a millisecond or
 two."""
+_KINDS: Final = {kind.value: kind for kind in ObjectKind}
 _PARENTS: Final = re.compile(rb"tree [0-9a-f]+\n((?:parent [0-9a-f]+\n)*)")
 
 
@@ -125,7 +126,7 @@ class GitSmallPush:
     def links(self) -> list[RawObject]:
         """The objects that lead to others: commits and trees."""
         return [
-            RawObject(ObjectInfo(oid, ObjectKind(one.kind), len(one.content)), one.content)
+            RawObject(ObjectInfo(oid, _KINDS[one.kind], len(one.content)), one.content)
             for oid, one in self.objects.items()
             if one.kind != "blob"
         ]
