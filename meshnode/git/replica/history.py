@@ -59,13 +59,22 @@ class History:
             os.close(descriptor)
         if is_new:
             sync_directory(self._path.parent)
-        if self.may_be_rewritten(round_):
-            self._compact(round_.generation)
+        if self.is_too_long(round_.generation):
+            self._compact()
 
-    @staticmethod
-    def may_be_rewritten(round_: Round) -> bool:
-        """Whether `append` looks at the file's length after this round."""
-        return round_.generation % _CHECK_EVERY == 0
+    def is_too_long(self, newest: Generation) -> bool:
+        """Whether the file is rewritten after this generation; after most it is not even looked at. Raises Corrupt."""
+        if newest % _CHECK_EVERY:
+            return False
+        try:
+            with self._path.open("rb") as file:
+                size, line = os.fstat(file.fileno()).st_size, file.readline()
+        except FileNotFoundError:
+            return False
+        if not line.endswith(b"\n") or b"\0" in line:  # the only one, and cut short
+            return False
+        first = _parse_line(line[:-1], self._path).generation
+        return newest - first >= 2 * self._rounds_kept or size > 2 * self._bytes_kept
 
     def end(self) -> int:
         """Where `append` would write."""
@@ -131,12 +140,7 @@ class History:
         finally:
             os.close(descriptor)
 
-    def _compact(self, newest: Generation) -> None:
-        size = self._path.stat().st_size
-        with self._path.open("rb") as file:
-            first = _parse_line(file.readline().removesuffix(b"\n"), self._path).generation
-        if newest - first < 2 * self._rounds_kept and size <= 2 * self._bytes_kept:
-            return
+    def _compact(self) -> None:
         lines = self._lines()
         kept: list[bytes] = []
         kept_bytes = 0

@@ -4,7 +4,7 @@
     apply     references are locked and looked at -> pack, references, HEAD, history are written; the journal's files mostly never are
 
 Each step says False where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
-references that git moves, a long packed-refs, a history that may be rewritten. The caller holds the replica's lock.
+references that git moves, a long packed-refs, a history that is rewritten. The caller holds the replica's lock.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from meshnode.git.disk.layout import DIRECTORIES, skeleton_files
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.disk.redo_files import STATE
 from meshnode.git.disk.threads import Batches
-from meshnode.git.replica.history import History, format_line
+from meshnode.git.replica.history import format_line
 from meshnode.git.replica.journal import HASH_BYTES, JournalRecord, format_record, parse_record
 from meshnode.git.replica.loose_refs import are_in, lock_at_start
 from meshnode.git.replica.packed_edits import EDITS_MIN, PACKED_REFS, lock_packed
@@ -85,7 +85,7 @@ class SmallSteps:
     def _publish(self, round_: Round) -> Generator[None, None, bool]:
         key, kept = round_.key, f"{_JOURNAL}/{round_.round_id}"
         record = self._redo.read(key, f"{kept}.json")
-        if record is None:
+        if record is None or self._replicas.history(key).is_too_long(round_.generation):
             return False
         pack_id, encoded = parse_record(record, round_.round_id)
         objects = self._plan_objects(round_, kept, pack_id) if pack_id else []
@@ -121,7 +121,7 @@ class SmallSteps:
 
     def _is_small(self, round_: Round) -> bool:
         """Whether both steps are likely to go by the log: else the second would sync what the first has not."""
-        if round_.inherited or not self._redo.is_open() or History.may_be_rewritten(round_):
+        if round_.inherited or not self._redo.is_open():
             return False
         if len(round_.edits) < EDITS_MIN:
             return all(edit.name == HEAD or (round_.has_pack and _is_plain(edit)) for edit in round_.edits)

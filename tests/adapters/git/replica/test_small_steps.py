@@ -14,6 +14,7 @@ import pytest
 
 from meshnode.base.errors import Corrupt, MeshError, Overloaded
 from meshnode.base.ids import HEAD, RepositoryId, symbolic
+from meshnode.config import ReplicationSettings
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.git.disk import durable, redo_log
 from meshnode.git.disk.durable import Change
@@ -32,13 +33,14 @@ class Node:
 
     def __init__(self, data: Path) -> None:
         self.data, self.writes, self.tip = data, Writes(), None
+        self.replication = ReplicationSettings()
         self.changes: list[Change] = []
         self.refuse = lambda _change: 0
         self.start()
 
     def start(self) -> None:
         """As after `kill -9`."""
-        self.stores = open_stores(self.data, GitCommands())
+        self.stores = open_stores(self.data, GitCommands(), None, self.replication)
         self.store, self.replicas = self.stores.store, self.stores.replicas
         self.replicas.redo.is_allowed = lambda: True
         self.path = self.replicas.layout.repository(KEY)
@@ -197,6 +199,17 @@ async def test_two_turns_empty_the_log_and_write_a_vote_that_is_still_open(node:
     assert (await node.store.last_run()).touched == (KEY,)
     await node.apply(round_)
     await node.check(1)
+
+
+@pytest.mark.parametrize(("kept", "first"), [(1_000, 1), (8, 57)])
+async def test_only_a_round_after_which_the_history_is_rewritten_leaves_the_log(node: Node, kept, first) -> None:
+    node.replication = ReplicationSettings(history_rounds=kept)
+    node.start()
+    for _ in range(64):
+        await node.push()
+    assert node.replicas.redo.holds(KEY) == (first == 1)
+    await node.check(64)
+    assert [one.generation for one in node.replicas.history(KEY).beyond(0)] == [*range(first, 65)]
 
 
 async def test_a_replica_that_is_only_promised_is_there_for_whoever_looks(node: Node) -> None:
