@@ -216,6 +216,10 @@ class ReplicaReader(Protocol):
         """The references of the last applied generation, from memory where possible."""
         ...
 
+    async def references(self, key: ReplicaKey) -> RefsSnapshot:
+        """`snapshot` for a caller that asks only this disk's three faces what they lead to: others may not find it yet."""
+        ...
+
     async def history(self, key: ReplicaKey, after: Generation, limit: int = 200) -> list[Round]:
         """Applied rounds with generations after+1, after+2, ... without a gap; empty where `after` is older
         than what is kept (then only a full sync helps) or nothing is newer.

@@ -10,6 +10,7 @@ import statistics
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from random import Random
 from typing import Final
@@ -83,12 +84,9 @@ class PushLoad:
         for number, slug in enumerate(self._slugs):
             names = ["refs/heads/main"]
             names += [f"refs/heads/w{one}" for one in range(self._count) if number == one % len(self._slugs)]
-            for name in names:
-                _send(
-                    http.client.HTTPConnection("127.0.0.1", ports[0], timeout=120),
-                    slug,
-                    _body(name, ZERO, root.oid, objects),
-                )
+            with closing(http.client.HTTPConnection("127.0.0.1", ports[0], timeout=120)) as connection:
+                for name in names:
+                    _send(connection, slug, _body(name, ZERO, root.oid, objects))
         for number in range(self._count):
             slug = self._slugs[number % len(self._slugs)]
             own = {directory: dict(inside) for directory, inside in files.items()}
@@ -114,6 +112,10 @@ class PushLoad:
         took = time.perf_counter() - began
         self._rates.append(self.sent / took)
         return took / self.sent
+
+    def tips(self) -> list[tuple[str, str, str]]:
+        """Repository, branch and last prepared commit of each writer."""
+        return [(writer.path, writer.branch, writer.tip) for writer in self._writers]
 
     def told(self) -> str:
         """Pushes a second, and how long one takes its writer."""

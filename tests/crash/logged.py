@@ -5,11 +5,13 @@ from __future__ import annotations
 from meshnode.base.ids import HEAD, ObjectId, RefName, RepositoryName, symbolic
 from meshnode.core.round import Round, WriteKind
 from meshnode.git.replica.inheritance import COPIED_MAX
+from meshnode.git.replica.pack_parser import SmallPack
+from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packed_edits import EDITS_MIN
 from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes
 from tests.crash.ledger import Dropped
 from tests.crash.scenario import Scenario
-from tests.crash.site import Site
+from tests.crash.site import Shipment, Site
 from tests.crash.writes import NESTED, forked
 
 
@@ -98,6 +100,35 @@ class LoggedSharedRounds(Logged):
         await self.push(site, objects.second, dict.fromkeys(names, objects.second))
         await self.push(site, objects.third, {MAIN: objects.third, SIDE: objects.third})
         assert "packed-refs" in site.stores.replicas.redo._segments.names_of(KEY)
+
+
+class LoggedDeferred(Logged):
+    """Files of three rounds are deferred, and their packs become one, while a vote is open; then that one's are, too."""
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        for tip, shipment in self.shipments.items():  # without deltas, as those of small pushes are
+            objects = SmallPack.parse(shipment.whole.data, "sha1").objects
+            whole = write_pack({oid: one.entry for oid, one in objects.items()}, "sha1")
+            self.shipments[tip] = Shipment(whole.data, whole.fix, whole.index)
+
+    async def act(self, site: Site) -> None:
+        objects, redo = site.objects, site.stores.replicas.redo
+        await self.create(site)
+        redo.deferred.after_rounds = 0
+        await self.push(site, objects.second, {MAIN: objects.second})
+        await self.push(site, objects.third, {MAIN: objects.third})
+        await site.publish(self.writes, await self.go_back(site, objects.first))
+        redo.turn()
+        round_ = await self.go_back(site, objects.second)
+        redo.turn()
+        assert len(await site.stores.upkeep.packs(KEY)) == 2
+        await site.publish(self.writes, round_)
+        redo.turn()
+        redo.turn()
+
+    async def go_back(self, site: Site, tip: ObjectId) -> Round:
+        return await site.receive_whole(self.writes.update({MAIN: tip}), self.shipments[tip], [])
 
 
 class LoggedCombine(Logged):

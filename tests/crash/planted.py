@@ -12,6 +12,7 @@ from typing import Any, Final
 from meshnode.core.round import ReplicaKey, Round, decode_round
 from meshnode.git.disk import redo_log
 from meshnode.git.disk.layout import Layout
+from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.disk.redo_segments import Segments
 from meshnode.git.replica import round_steps, store
 from meshnode.git.replica.journal import JournalRecord, drop_record, move_pack, pack_id_of, take_pack, write_record
@@ -101,6 +102,17 @@ def entries_that_are_never_void() -> None:
     _put(Segments, void=lambda *_: None)
 
 
+def a_joined_pack_that_is_not_logged() -> None:
+    """Packs become one that neither the log nor a sync has."""
+    entered = Segments.entered
+
+    def unless_joined(self: Segments, key: ReplicaKey, files: list) -> object:
+        is_joined = bool(files) and all(one.name.startswith("objects/") for one in files)
+        return entered(self, key, [FileState("refs/", b"")] if is_joined else files)
+
+    _put(Segments, entered=unless_joined)
+
+
 def a_start_that_redoes_nothing() -> None:
     """The log is emptied unread."""
     _put(redo_log, redo_files=lambda *_: None)
@@ -135,6 +147,7 @@ PLANTED: Final[dict[str, Callable[[], None]]] = {
         a_log_that_is_not_synced,
         a_checkpoint_that_syncs_nothing,
         entries_that_are_never_void,
+        a_joined_pack_that_is_not_logged,
     )
 }
 PLANTED_IN_START: Final[dict[str, Callable[[], None]]] = {

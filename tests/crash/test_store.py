@@ -28,6 +28,7 @@ CAUGHT = {
     "a-log-that-is-not-synced": ("logged-create", "what it had voted for is lost"),
     "a-checkpoint-that-syncs-nothing": ("logged-pushes", "what it had voted for is lost"),
     "entries-that-are-never-void": ("logged-beside-git", "what it had voted for is lost"),
+    "a-joined-pack-that-is-not-logged": ("logged-deferred", "git fsck"),
     "a-start-that-redoes-nothing": ("logged-create", "what it had voted for is lost"),
     "a-start-that-tidies-nothing": ("create-empty", "left over: trash"),
     "locks-that-stay": ("push", "left over: repositories"),

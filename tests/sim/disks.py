@@ -144,6 +144,10 @@ class _Reader:
         await self._process.gate()
         return await self._inner.snapshot(key)
 
+    async def references(self, key: ReplicaKey) -> RefsSnapshot:
+        await self._process.gate()
+        return await self._inner.references(key)
+
     async def history(self, key: ReplicaKey, after: Generation, limit: int = 200) -> list[Round]:
         await self._process.gate()
         return await self._inner.history(key, after, limit)

@@ -176,7 +176,7 @@ class Participant:
                     await disk.store.discard(key, round_.round_id)
                     return Vote(kind=VoteKind.REFUSED, generation=Generation(0), reason="no replica here")
                 position = position_of(state)
-                refs = {} if state is None or not state.generation else (await disk.reader.snapshot(key)).refs
+                refs = {} if state is None or not state.generation else (await disk.reader.references(key)).refs
                 prepared = () if state is None else state.prepared
                 effects = await in_background(len(round_.edits), rules.on_prepare, position, prepared, round_, refs)
                 if any(isinstance(effect, rules.Grant) for effect in effects) and await replicas.lacks(round_, refs):

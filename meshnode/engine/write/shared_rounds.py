@@ -141,10 +141,11 @@ class SharedRounds:
         """One round of those that wait; whoever has to wait for the next one stays in `waiting`."""
         writer = self._writer
         at = await writer.records.read(key)
-        snapshot = await writer.check_base(key, at)
-        if snapshot is None or at.record is None or not at.record.is_live:
+        if at.record is not None:
+            await writer.check_applied(key, at)
+        if at.record is None or not at.record.is_live:
             raise RepositoryNotFound("the repository is deleted", repository=key.repository)
-        drafted = await _draft(waiting, at, snapshot)
+        drafted = await _draft(waiting, at, await writer.replicas.disk.reader.references(key))
         if not drafted:
             return
         writes = [write for write, _ in drafted]

@@ -252,9 +252,15 @@ class Writer:
 
     async def check_base(self, key: ReplicaKey, at: RecordAt) -> RefsSnapshot | None:
         """The references at the record's generation, from this node's replica."""
-        record = at.record
-        if record is None:
+        if at.record is None:
             return None
+        await self.check_applied(key, at)
+        return await self.replicas.disk.reader.snapshot(key)
+
+    async def check_applied(self, key: ReplicaKey, at: RecordAt) -> None:
+        """Check that this node may lead a write on a record that exists, and have its replica at that generation."""
+        record = at.record
+        assert record is not None
         self._check_leading(record, at.partition)
         state = await self.replicas.settle(key, record)
         if state is None or (state.generation, state.round_id) != (record.generation, record.round_id):
@@ -264,7 +270,6 @@ class Writer:
                 generation=0 if state is None else state.generation,
                 wanted=record.generation,
             )
-        return await self.replicas.disk.reader.snapshot(key)
 
     def make_round(
         self,

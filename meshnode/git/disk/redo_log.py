@@ -2,6 +2,7 @@
 
     promise     what files are to be --> the log, synced; they are written when somebody wants them, which seldom happens
     write       what files are to be --> the log, synced --> the files, with what was promised before; nothing else is synced
+    defer       the same for a replica that is written all the time: its files follow when somebody wants them, or with the checkpoint
     checkpoint  later entries go to a new file --> all that the others name is written and synced --> they go
     start       what the log says and the files do not is written --> checkpoint
 
@@ -24,6 +25,7 @@ from typing import Final
 from meshnode.base.errors import Corrupt
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
+from meshnode.git.disk.deferred_files import DeferredFiles, Join
 from meshnode.git.disk.files import add_synced_directory, read_file
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState, fold_entries, fold_files
@@ -43,7 +45,7 @@ Halves = Generator[None, None, None]
 class RedoLog:
     """The log of a data directory that this process has to itself. All but the questions wait for the disk, and raise OSError."""
 
-    def __init__(self, layout: Layout, on_redo: Callable[[ReplicaKey], None]) -> None:
+    def __init__(self, layout: Layout, on_redo: Callable[[ReplicaKey], None], join: Join) -> None:
         """`on_redo` is told of each replica that `redo` comes to: a round of it may be open."""
         self._layout = layout
         self._on_redo = on_redo
@@ -52,6 +54,8 @@ class RedoLog:
         self.one_by_one_max = 64
         """For more names than these a checkpoint syncs the whole file system, and with it what others have written there."""
         self._segments = Segments(layout.redo)
+        self.deferred: Final = DeferredFiles(layout, self._segments, join)
+        """Objects, references and history of a replica that is in here must not be read before `write_deferred`."""
         self._unwritten: dict[ReplicaKey, Files] = {}
         self._since: dict[ReplicaKey, Segment] = {}
         """Where the first entry of what is unwritten lies, if it is of this run."""
@@ -78,7 +82,16 @@ class RedoLog:
     def is_unwritten(self, key: ReplicaKey, name: str = "") -> bool:
         """Whether a file of the replica, or with no name any, must not be read before `redo`."""
         files = self._unwritten.get(key, {})
-        return name in files if name else bool(files)
+        return name in files if name else bool(files) or key in self.deferred
+
+    def may_defer(self, key: ReplicaKey) -> bool:
+        """Whether a round that is applied now goes by `defer`, if it is plain."""
+        return key not in self._begun and self.deferred.takes(key)
+
+    def deferred_end(self, key: ReplicaKey, name: str) -> int | None:
+        """The length that a file is to have; None: that which it has."""
+        with self._lock_of(key):
+            return self.deferred.end_of(key, name)
 
     # ------------------------------------------------------------ steps
 
@@ -96,17 +109,41 @@ class RedoLog:
                 self._add(key, files, segment)
 
     def write(self, key: ReplicaKey, files: Sequence[FileState], locks: Mapping[str, Put]) -> Halves:
-        """Change files, durably; `locks` as of `write_files`. After an error nothing is changed, or `redo` ends it."""
+        """Change files of a replica that has none deferred, durably; `locks` as of `write_files`. After an error nothing is changed,
+        or `redo` ends it.
+        """
+        self.deferred.note_round(key)
         with self._segments.entered(key, files) as (segment, end):
             yield
             self._segments.sync(segment, end)
             with self._lock_of(key):
                 self._write(key, self._add(key, files, segment), locks)
 
+    def defer(self, key: ReplicaKey, files: Sequence[FileState]) -> Halves:
+        """Make durable what files are to be, and write none. Those of them that were promised go."""
+        self.deferred.note_round(key)
+        with self._segments.entered(key, files) as (segment, end):
+            yield
+            self._segments.sync(segment, end)
+            with self._lock_of(key):
+                promised = self._unwritten.get(key, {})
+                self.deferred.add(key, [one for one in files if one.name not in promised], segment)
+                if promised and not self._add(key, [one for one in files if one.name in promised], segment):
+                    del self._unwritten[key], self._since[key]
+
+    def write_deferred(self, key: ReplicaKey) -> None:
+        """Write what is deferred of a replica, for somebody who wants it. After an error that may pass it stays so."""
+        if key in self.deferred:
+            self.deferred.note_reader(key)
+            with self._lock_of(key):
+                self.deferred.write(key)
+
     def redo(self, key: ReplicaKey) -> None:
         """Write what is unwritten of a replica. After an error that may pass it stays unwritten."""
+        self.write_deferred(key)
         if key in self._unwritten:
             with self._lock_of(key):
+                self.deferred.write(key)
                 if key in self._unwritten:
                     self._redo(key)
 
@@ -139,22 +176,26 @@ class RedoLog:
     def checkpoint(self) -> None:
         """Make all that was logged before durable in the files, and remove its entries; after an error they stay."""
         self._segments.close()
-        self._remove_closed()
+        self._remove_closed(may_join=False)  # which would leave an entry
 
     def turn(self) -> None:
         """A checkpoint of what was logged before the last turn: most that was promised then has been applied since."""
+        self.deferred.turn()
         try:
-            self._remove_closed()
+            self._remove_closed(may_join=True)
         finally:
             self._segments.close()
 
-    def _remove_closed(self) -> None:
+    def _remove_closed(self, *, may_join: bool) -> None:
         with self._checkpointing:
             closed, named = self._segments.closed()
             hindrance = None
             for key, _ in named:
                 try:
-                    if self._since.get(key) in (None, *closed):
+                    with self._lock_of(key):
+                        if self.deferred.begin_in(key, closed):
+                            self.deferred.write(key, may_join=may_join)
+                    if key in self._unwritten and self._since.get(key) in (None, *closed):
                         self.redo(key)
                 except OSError as error:  # the others may do without what this one lacks
                     hindrance = error

@@ -57,6 +57,10 @@ class MemoryReplicaReader:
             self._snapshots.put(key, snapshot)
         return snapshot
 
+    async def references(self, key: ReplicaKey) -> RefsSnapshot:
+        """The same as `snapshot`."""
+        return await self.snapshot(key)
+
     async def history(self, key: ReplicaKey, after: Generation, limit: int = 200) -> list[Round]:
         """Applied rounds after a generation."""
         rounds = self._replica(key).history

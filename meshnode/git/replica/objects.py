@@ -89,7 +89,7 @@ class GitPackStore:
 
     async def take_whole(self, key: ReplicaKey, round_id: RoundId, object_format: str, pack: WholePack) -> None:
         """Keep a round's objects in memory. Raises Corrupt, Overloaded."""
-        state = await self._replicas.load(key)
+        state = await self._replicas.load_state(key)
         if state is not None and state.object_format != object_format:
             raise Corrupt("replica has another object format", object_format=state.object_format, wanted=object_format)
         if len(pack.data) > self._push.pack_bytes_max:
@@ -107,7 +107,7 @@ class GitPackStore:
         commits: Collection[ObjectId] = (),
     ) -> SmallPush | None:
         """Take a whole pack in without git; None where git has to look at it. Raises InvalidRequest."""
-        state = await self._replicas.load(key)
+        state = await self._replicas.load_state(key)
         if self._objects is None or state is None:
             return None
         around = ReplicaSurroundings(key, self._replicas, self._objects)
@@ -208,6 +208,7 @@ class GitPackStore:
             if ancestor in commits:
                 return True
             return any([await self.is_ancestor(key, ancestor, one) for one in commits - small.objects.keys()])
+        await self._replicas.load(key)
         git_dir = self._replicas.layout.repository(key)
         path = None if round_id is None else self._replicas.quarantine(key, round_id)
         completed = await self._commands.run(

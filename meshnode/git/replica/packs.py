@@ -103,6 +103,25 @@ class PackFile:
             found.extend(sorted(near.pop(place)))
         return found
 
+    def whole_entries(self) -> dict[ObjectId, bytes] | None:
+        """The entry of each object of a small pack, in their order; None where one is a delta.
+
+        Raises Corrupt: one is not what the index says.
+        """
+        length, count, index = self._hash_bytes, self.count, self._index
+        told = struct.unpack_from(f">{2 * count}I", index, _NAMES + count * length)
+        places = sorted(zip(told[count:], told, range(_NAMES, _NAMES + count * length, length), strict=False))
+        ends = [*(place[0] for place in places[1:]), len(self._pack) - length]
+        entries = {}
+        for (start, checksum, at), end in zip(places, ends, strict=False):
+            entry = self._pack[start:end]
+            if zlib.crc32(entry) != checksum:
+                raise Corrupt("pack has a damaged entry", offset=start)
+            if entry[0] & _DELTA_BITS == _DELTA_BITS:
+                return None
+            entries[ObjectId(index[at : at + length].hex())] = entry
+        return entries
+
     def largest_among(self, offsets: array[int], *, stored_bytes_min: int) -> int:
         """The largest inflated size of the entries that take so much of the pack; `offsets` are all, in order."""
         spans = pairwise(chain(offsets, [len(self._pack)]))

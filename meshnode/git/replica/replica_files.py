@@ -34,6 +34,7 @@ from meshnode.git.disk.redo_log import RedoLog
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.orphans import end_orphans
 from meshnode.git.replica.history import History
+from meshnode.git.replica.joined_packs import join_packs
 from meshnode.git.replica.journal import drop_record, read_journal
 from meshnode.git.replica.last_run import LastRunNotes
 from meshnode.git.replica.packed_keys import PackedKeys
@@ -66,7 +67,7 @@ class ReplicaFiles:
     def __init__(self, data: Path, commands: GitCommands, replication: ReplicationSettings, step: Step) -> None:
         self.layout = Layout(data)
         self.last_run = LastRunNotes(self.layout)
-        self.redo = RedoLog(self.layout, self.last_run.mark)
+        self.redo = RedoLog(self.layout, self.last_run.mark, join_packs)
         self.commands = commands
         self.step = step
         self.snapshots = SnapshotCache()
@@ -165,15 +166,24 @@ class ReplicaFiles:
         return History(self.layout.history(key), self._replication.history_rounds)
 
     async def load(self, key: ReplicaKey) -> ReplicaState | None:
-        """The replica's state, for a caller that may go on to its objects and references. Raises Corrupt, Overloaded."""
+        """The replica's state, for a caller that may go on to its objects and references.
+
+        Raises Corrupt, Overloaded; ReplicaBehind: what is deferred cannot be written now.
+        """
         if self.redo.is_unwritten(key, STATE):
             await self.write_out(key)
-        return await self.load_state(key)
+        state = await self.load_state(key)  # first: a round that is applied meanwhile may be deferred
+        if key in self.redo.deferred:
+            try:
+                await on_disk(self.redo.write_deferred, key)
+            except MeshError as error:
+                raise ReplicaBehind("this replica cannot write what it has applied", reason=error.message) from error
+        return await self.load(key) if key in self.redo.deferred.lost else state
 
     async def load_state(self, key: ReplicaKey) -> ReplicaState | None:
         """The replica's state alone, read under its lock where it is not in memory. Raises as `load`."""
         state = self._states.get(key)
-        if state is not None or not self.is_replica(key):
+        if key not in self.redo.deferred.lost and (state is not None or not self.is_replica(key)):
             return state
         async with self.lock(key):
             return await self.load_locked(key, is_step=True)
@@ -190,8 +200,12 @@ class ReplicaFiles:
     async def load_locked(self, key: ReplicaKey, *, is_step: bool = False) -> ReplicaState | None:
         """`load` for a caller that holds the lock, and may read the files then unless it `is_step`."""
         state = self._states.get(key)
-        if state is None or not is_step:
+        if state is None or not is_step or key in self.redo.deferred.lost:
             await self.write_out(key)
+        if key in self.redo.deferred.lost:
+            self.redo.deferred.lost.discard(key)
+            self.forget(key)
+            state = None
         if state is None and self.layout.is_replica(key):
             state = await on_disk(self.read_files, key)
             if state is not None:
@@ -260,15 +274,15 @@ class ReplicaFiles:
             except MeshError as error:
                 log.warning("checkpoint_failed", extra={"error": str(error)})
 
-    async def snapshot(self, key: ReplicaKey) -> RefsSnapshot:
-        """The references of the applied generation, from memory where possible.
+    async def snapshot(self, key: ReplicaKey, *, is_alone: bool = False) -> RefsSnapshot:
+        """The references of the applied generation, from memory where possible. `is_alone`: the caller goes on to no files.
 
         Raises:
             RepositoryNotFound: no replica here.
             ReplicaBehind: a round is half applied and waits to be finished.
             Corrupt: the files do not have the digest that the replica says of itself.
         """
-        state = await self.load(key)
+        state = await (self.load_state(key) if is_alone else self.load(key))
         snapshot = self.snapshots.get(key)
         if state is not None and snapshot is not None and snapshot.generation == state.generation:
             return snapshot
@@ -301,10 +315,10 @@ class ReplicaFiles:
         if (state.generation, state.refs_digest) == (snapshot.generation, fork.refs_digest):
             self.snapshots.put(fork.key, snapshot_after(snapshot, fork.generation, (), {}))
 
-    async def reference_ids(self, key: ReplicaKey) -> frozenset[str] | None:
-        """The ids that references hold, and what their tags lead to; None where references are not settled."""
+    async def reference_ids(self, key: ReplicaKey, *, is_alone: bool = False) -> frozenset[str] | None:
+        """The ids that references hold, and what their tags lead to; None where references are not settled. `is_alone` as of `snapshot`."""
         try:
-            snapshot = await self.snapshot(key)
+            snapshot = await self.snapshot(key, is_alone=is_alone)
         except (RepositoryNotFound, ReplicaBehind):
             return None
         kept = self._reference_ids.get(key)

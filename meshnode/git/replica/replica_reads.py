@@ -48,6 +48,10 @@ class GitReplicaReader:
         """The references of the applied generation. Raises RepositoryNotFound, ReplicaBehind, Corrupt."""
         return await self._replicas.snapshot(key)
 
+    async def references(self, key: ReplicaKey) -> RefsSnapshot:
+        """The same, while files may be deferred."""
+        return await self._replicas.snapshot(key, is_alone=True)
+
     async def history(self, key: ReplicaKey, after: Generation, limit: int = 200) -> list[Round]:
         """Applied rounds after a generation. Raises RepositoryNotFound, Corrupt."""
         state = await self._state(key)
@@ -68,6 +72,7 @@ class GitReplicaReader:
         state = await self._state(key)
         path = self._replicas.layout.repository(key)
         async with self._replicas.lock(key):
+            await self._replicas.write_out(key)
             return await on_disk(lambda: digest_of(read_refs(path, state.object_format).refs))
 
     async def fsck(self, key: ReplicaKey) -> list[str]:
@@ -108,6 +113,7 @@ class GitReplicaReader:
         if await self._replicas.load(key) is None or not await on_disk(absent_files, git_dir):
             return ()
         async with self._replicas.lock(key):  # a pack that came or went just now was half there
+            await self._replicas.write_out(key)
             return await on_disk(absent_files, git_dir) if git_dir.is_dir() else ()
 
     async def _check_objects(self, place: Path) -> list[str]:

@@ -53,10 +53,14 @@ class ReplicaSurroundings:
 
     async def references(self) -> frozenset[str] | None:
         """The ids that its references hold."""
-        return await self.replicas.reference_ids(self.key)
+        return await self.replicas.reference_ids(self.key, is_alone=True)
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
-        """Some of its objects."""
+        """Some of its objects. Those that the last pushes brought are in memory, and mostly no others are wanted."""
+        found = list(map(self.objects.memory(self.key), oids))
+        if None not in found and sum([len(raw.data) for raw in found if raw is not None]) <= bytes_max:
+            return found
+        await self.replicas.load(self.key)
         return await self.objects.read(self.key, oids, bytes_max=bytes_max)
 
 

@@ -2,6 +2,7 @@
 
     prepare   record and pack are promised to the journal; for a create, the whole directory is
     apply     references are locked and looked at -> pack, references, HEAD, history are written; the journal's files mostly never are
+              where branches move all the time: the same is deferred, with no look at the references
 
 Each step says False where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
 references that git moves, a long packed-refs, a history that is rewritten. The caller holds the replica's lock.
@@ -24,6 +25,7 @@ from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.disk.redo_files import STATE
 from meshnode.git.disk.threads import Batches
 from meshnode.git.replica.history import format_line
+from meshnode.git.replica.joined_packs import PACKS
 from meshnode.git.replica.journal import HASH_BYTES, JournalRecord, format_record, parse_record
 from meshnode.git.replica.loose_refs import are_in, lock_at_start
 from meshnode.git.replica.packed_edits import EDITS_MIN, PACKED_REFS, lock_packed
@@ -91,14 +93,21 @@ class SmallSteps:
         objects = self._plan_objects(round_, kept, pack_id) if pack_id else []
         if objects is None:
             return False
+        line, gone = format_line(round_, encoded), FileState(f"{kept}.json", None)
+        if _moves_branches(round_) and self._redo.may_defer(key):
+            end = self._redo.deferred_end(key, _HISTORY) or self._replicas.history(key).end()
+            yield from self._redo.defer(
+                key, [*objects, *_plan_refs(round_.edits), FileState(_HISTORY, line, end), gone]
+            )
+            return True
+        self._redo.write_deferred(key)
         is_new = self._redo.is_unwritten(key, STATE)
         with ExitStack() as held:
             refs = (_plan_refs(round_.edits), {}) if is_new else self._lock_refs(held, round_, objects)
             if refs is None:
                 return False
             end = 0 if is_new else self._replicas.history(key).end()
-            history = FileState(_HISTORY, format_line(round_, encoded), end)
-            files = [*objects, *refs[0], history, FileState(f"{kept}.json", None)]
+            files = [*objects, *refs[0], FileState(_HISTORY, line, end), gone]
             yield from self._redo.write(key, files, {name: lock.put for name, lock in refs[1].items()})
         return True
 
@@ -151,9 +160,16 @@ class SmallSteps:
         edits = [edit for edit in round_.edits if edit.name != HEAD]
         if not pack or not index or not are_in(edits, open_pack_of(pack, index, HASH_BYTES[round_.object_format])):
             return None
-        seen = f"objects/pack/pack-{pack_id}"
+        seen = f"{PACKS}{pack_id}"
         gone = [FileState(f"{kept}.pack", None), FileState(f"{kept}.idx", None)]
         return [FileState(f"{seen}.pack", pack), FileState(f"{seen}.idx", index), *gone]
+
+
+def _moves_branches(round_: Round) -> bool:
+    """Whether a round only moves a few branches that are there: no name can be in another's way, and no tag is to be read."""
+    edits = round_.edits
+    is_moving = all(edit.old is not None and edit.name.startswith("refs/heads/") for edit in edits)
+    return round_.has_pack and 0 < len(edits) < EDITS_MIN and is_moving
 
 
 def _is_plain(edit: RefEdit) -> bool:

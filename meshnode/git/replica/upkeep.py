@@ -75,7 +75,7 @@ class GitUpkeep:
 
     async def packs(self, key: ReplicaKey) -> list[PackFacts]:
         """The replica's own packs."""
-        if await self._replicas.load(key) is None:
+        if await self._replicas.load_state(key) is None:
             raise RepositoryNotFound("replica is not on this node", repository=key.repository)
         return await on_disk(_list_packs, self._replicas.layout.packs(key))
 
@@ -137,6 +137,7 @@ class GitUpkeep:
         if missing:
             raise Corrupt("the combined pack lacks an object; nothing was removed", oid=missing, pack=made)
         async with self._replicas.lock(key), self._replicas.lock(key.home):
+            await on_disk(self._replicas.redo.write_deferred, key)
             journal = await on_disk(read_journal, self._replicas.layout.journal(key))
             promised = {f"pack-{record.pack_id}" for record in journal}
             old = [name for name in old if name not in promised]

@@ -1,0 +1,214 @@
+"""A replica whose branches move all the time: its files follow late, and nobody who looks can tell."""
+
+from __future__ import annotations
+
+import errno
+import shutil
+from collections.abc import AsyncIterator
+
+import pytest
+
+from meshnode.base.errors import Overloaded, ReplicaBehind
+from meshnode.base.ids import Generation, RoundId
+from meshnode.config import PushSettings
+from meshnode.git.disk import deferred_files
+from meshnode.git.disk.redo_entries import FileState
+from meshnode.git.process.object_pool import ObjectPool
+from meshnode.git.replica.description import describe_disk
+from meshnode.git.replica.joined_packs import PACKS, PACKS_MIN, join_packs
+from meshnode.git.replica.objects import GitPackStore
+from meshnode.git.replica.pack_parser import format_entry, object_id
+from meshnode.git.replica.pack_writer import write_pack
+from meshnode.git.replica.packs import REF_DELTA, open_pack_of
+from tests.adapters.git.replica.test_small_steps import Node, failing, node
+from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
+from tests.contract.replica_fixtures import KEY, MAIN, SIDE
+from tests.crash.verify import git, stock_refs
+
+__all__ = ["node"]
+
+WRITTEN, ALL = 4, 8
+
+
+@pytest.fixture
+async def busy(node: Node) -> Node:
+    """With four rounds in its files, and four more in the log alone."""
+    for number in range(ALL):
+        await node.push()
+        if number == WRITTEN - 1:
+            await node.stores.reader.references(KEY)
+            node.on_disk = node.tip
+    assert stock_refs(node.path)[MAIN] == node.on_disk
+    node.changes.clear()
+    return node
+
+
+def packs_of(node: Node) -> int:
+    return len(list(node.path.glob("objects/pack/*.pack")))
+
+
+async def test_a_push_changes_the_log_alone(busy: Node) -> None:
+    await busy.push()
+    assert (await busy.stores.reader.references(KEY)).refs[MAIN] == busy.tip
+    assert [(one.kind, one.path) for one in busy.changes] == 2 * [(kind, *busy.log()) for kind in ("write", "sync")]
+    await busy.check(ALL + 1)
+
+
+async def drain(chunks: AsyncIterator[bytes]) -> bytes:
+    return b"".join([chunk async for chunk in chunks])
+
+
+async def take_a_pack_in(node: Node) -> bool:
+    await (await node.stores.packs.open_ingest(KEY, RoundId("1" * 32), "sha1")).close()
+    return True
+
+
+LOOKS = {
+    "snapshot": lambda node: node.stores.reader.snapshot(KEY),
+    "history": lambda node: node.stores.reader.history(KEY, Generation(ALL - 1)),
+    "digest": lambda node: node.stores.reader.digest_on_disk(KEY),
+    "objects": lambda node: node.stores.reader.object_digest(KEY),
+    "size": lambda node: node.stores.reader.size_bytes(KEY),
+    "inspection": lambda node: node.stores.reader.inspect(KEY, is_deep=True),
+    "ancestry": lambda node: node.stores.packs.is_ancestor(KEY, node.tip, node.tip),
+    "pack": lambda node: drain(node.stores.packs.pack_objects(KEY, [node.tip], [])),
+    "pushed": lambda node: node.stores.packs.pushed_packs(KEY, [[node.tip]]),
+    "ingest": take_a_pack_in,
+}
+
+
+@pytest.mark.parametrize("look", LOOKS)
+async def test_whoever_looks_finds_the_files_written_and_the_next_ones_too(busy: Node, look: str) -> None:
+    assert await LOOKS[look](busy)
+    assert stock_refs(busy.path)[MAIN] == busy.tip
+    await busy.push()
+    assert stock_refs(busy.path)[MAIN] == busy.tip
+
+
+async def test_a_small_push_stands_on_objects_that_are_neither_files_nor_in_memory(busy: Node) -> None:
+    pool = ObjectPool(busy.replicas.commands, busy.replicas.layout)
+    file = make_file(b"new")
+    tree = make_tree({"b": file})
+    commit = make_commit(busy.tip, "on the last one", tree)
+    try:
+        packs = GitPackStore(busy.replicas, PushSettings(), pool)
+        assert await packs.read_small(KEY, RoundId("1" * 32), make_pack([file, tree, commit]), [commit.oid])
+    finally:
+        await pool.close()
+
+
+async def test_a_new_branch_is_written_at_once_and_behind_what_came_before(busy: Node) -> None:
+    await busy.push(SIDE)
+    assert stock_refs(busy.path)[SIDE] == busy.tip
+    assert [one.generation for one in busy.replicas.history(KEY).after(Generation(0), 99)] == [*range(1, ALL + 2)]
+    await busy.check(ALL + 1, SIDE)
+
+
+async def test_two_turns_make_one_pack_of_them_and_leave_an_open_vote_in_the_log(busy: Node) -> None:
+    busy.replicas.redo.turn()
+    round_ = await busy.vote()
+    busy.replicas.redo.turn()
+    assert (packs_of(busy), stock_refs(busy.path)[MAIN]) == (WRITTEN + 1, busy.tip)
+    assert list((busy.path / "mesh/journal").iterdir()) == []
+    assert git(busy.path, "fsck", "--full", "--strict").returncode == 0
+    await busy.apply(round_)
+    await busy.check(ALL + 1)
+
+
+async def test_a_checkpoint_leaves_no_entry(busy: Node) -> None:
+    await busy.replicas.checkpoint()
+    assert (busy.log(), stock_refs(busy.path)[MAIN]) == ([], busy.tip)
+
+
+async def test_a_start_and_a_description_have_all_that_was_applied(busy: Node) -> None:
+    shutil.copytree(busy.data, copy := busy.data / "copy", ignore=shutil.ignore_patterns("lock"))
+    assert [one.generation for one in describe_disk(copy)[0]] == [ALL]
+    busy.start()
+    await busy.check(ALL)
+
+
+async def test_no_more_are_deferred_than_a_reader_can_wait_for(busy: Node, monkeypatch) -> None:
+    monkeypatch.setattr(deferred_files, "FILES_MAX", 2 * (ALL - WRITTEN))
+    await busy.push()
+    assert stock_refs(busy.path)[MAIN] == busy.tip
+
+
+@pytest.mark.parametrize("place", ["redo/", "mesh/redo.tmp", "mesh/history"])
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_a_disk_that_is_full_at_a_turn_loses_nothing(busy: Node, place: str, *, is_killed: bool) -> None:
+    busy.replicas.redo.turn()
+    busy.refuse = failing(errno.ENOSPC, {"write"}, place)
+    if place == "redo/":
+        busy.replicas.redo.turn()
+        assert packs_of(busy) == ALL
+    else:
+        with pytest.raises(OSError, match="No space"):
+            busy.replicas.redo.turn()
+        with pytest.raises(ReplicaBehind, match="cannot write what it has applied"):
+            await busy.stores.reader.snapshot(KEY)
+    busy.refuse = lambda _: 0
+    if is_killed:
+        busy.start()
+    await busy.push()
+    await busy.check(ALL + 1)
+
+
+async def test_a_replica_that_cannot_write_its_files_applies_no_more(busy: Node) -> None:
+    busy.refuse = failing(errno.ENOSPC, {"write"}, "repositories/")
+    await busy.replicas.checkpoint()
+    round_ = await busy.vote()
+    with pytest.raises(Overloaded):
+        await busy.apply(round_)
+    busy.refuse = lambda _: 0
+    await busy.store.apply(round_)
+    await busy.check(ALL + 1)
+
+
+async def test_an_empty_directory_in_a_branch_s_place_is_removed(busy: Node) -> None:
+    git(busy.path, "pack-refs", "--all")
+    (busy.path / MAIN / "left").mkdir(parents=True)
+    await busy.check(ALL)
+
+
+@pytest.mark.parametrize("by", ["a reader", "a checkpoint"])
+async def test_a_replica_too_damaged_to_take_them_is_not_believed_to_have_them(busy: Node, by: str, caplog) -> None:
+    shutil.rmtree(busy.path / "objects" / "pack")
+    (busy.path / "objects" / "pack").touch()
+    await (busy.replicas.load(KEY) if by == "a reader" else busy.replicas.checkpoint())
+    assert (await busy.store.load(KEY)).generation == WRITTEN
+    assert "replica_not_redone" in caplog.messages
+
+
+def files_of(*packs: dict) -> dict[str, FileState]:
+    files = {}
+    for objects in packs:
+        whole = write_pack(objects, "sha256")
+        for suffix, data in ((".pack", whole.data), (".idx", whole.index)):
+            files[name] = FileState(name := f"{PACKS}{whole.fix.pack_id}{suffix}", data)
+    return files
+
+
+def blobs(*contents: bytes) -> dict:
+    return {object_id("sha256", "blob", content): format_entry("blob", content) for content in contents}
+
+
+def test_a_joined_pack_has_each_object_once() -> None:
+    files = files_of(blobs(b"a", b"b"), blobs(b"b", b"c"), blobs(b"d"))
+    pack, index, *gone = join_packs(files)
+    assert {(one.name, one.data) for one in gone} == {(name, None) for name in files}
+    with open_pack_of(pack.data, index.data, 32) as joined:
+        assert (joined.count, joined.whole_entries()) == (4, blobs(b"a", b"b", b"c", b"d"))
+
+
+def test_a_pack_that_has_all_of_the_others_objects_does_not_go() -> None:
+    files = files_of(blobs(b"a", b"b"), blobs(b"a"), blobs(b"b"))
+    assert [one.data is None for one in join_packs(files)] == [False] * 2 + [True] * 4
+
+
+def test_few_packs_deltas_and_damage_are_left_as_they_are() -> None:
+    whole = [blobs(bytes([number])) for number in range(PACKS_MIN)]
+    assert not join_packs(files_of(*whole[1:]))
+    assert not join_packs(files_of(*whole, {"1" * 64: bytes([REF_DELTA << 4]) + bytes(40)}))
+    files = files_of(*whole)
+    name, data, _ = next(iter(files.values()))
+    assert not join_packs(files | {name: FileState(name, data[:14] + b"?" + data[15:])})

@@ -1,0 +1,52 @@
+"""Pushes as agents send them, one right after the other: all are read back by stock git, also behind `kill -9` of every node."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.bench.push_load import PushLoad
+from tests.e2e.cluster import git, list_refs, running_cluster
+
+WRITERS, PUSHES = 6, 15
+
+
+@pytest.fixture(scope="module")
+def own_cluster(tmp_path_factory):
+    with running_cluster(tmp_path_factory.mktemp("floods") / "mesh") as cluster:
+        yield cluster
+
+
+@pytest.mark.parametrize("repositories", [1, WRITERS], ids=["a branch each", "a repository each"])
+def test_a_flood_is_read_at_every_node_at_once_and_after_all_were_killed(own_cluster, tmp_path, repositories):
+    cluster, slugs = own_cluster, [f"flood{repositories}/{number}" for number in range(repositories)]
+    ports = [cluster.http_port(node) for node in cluster.numbers]
+    for slug in slugs:
+        cluster.meshnode("repo", "create", slug)
+    load = PushLoad(slugs, WRITERS)
+    load.begin(ports)
+
+    def flood() -> None:
+        load.prepare(PUSHES)
+        load.run(ports)
+        assert load.failures == []
+
+    def read_back(step: str) -> None:
+        for node in cluster.numbers:
+            clone = tmp_path / f"{step}-{node}"
+            git("clone", "--quiet", "--bare", cluster.url(node, slugs[node % repositories]), str(clone))
+            git("fsck", "--full", "--strict", cwd=clone)
+            for slug, branch, tip in load.tips():
+                assert list_refs(cluster.url(node, slug))[branch] == tip
+
+    flood()
+    read_back("at-once")
+    flood()
+    for node in cluster.numbers:
+        cluster.kill(node)
+    for node in cluster.numbers:
+        cluster.start(node)
+    read_back("killed")
+    for slug in slugs:
+        cluster.wait_consistent(slug)
+        cluster.meshnode("repo", "verify", slug)
+    cluster.wait_quiet()
