@@ -57,7 +57,7 @@ class Pusher:
 
     def _run(self) -> None:
         number = 0
-        while not self._is_over.wait(PAUSE_S):
+        while not number or not self._is_over.wait(PAUSE_S):  # moves of few replicas are over within one pause
             number += 1
             git("commit", "--quiet", "--allow-empty", "-m", f"push {number}", cwd=self.work)
             branch = f"refs/heads/b{number}"
