@@ -50,7 +50,7 @@ class DeferredFiles:
         self._layout = layout
         self._segments = segments
         self._join = join
-        self.after_rounds = 4
+        self.after_rounds = 2
         """A replica's files are deferred when so many rounds were applied in two turns, and nobody wanted the files in between."""
         self.lost: Final[set[ReplicaKey]] = set()
         """Replicas so damaged that their files were given up. Whoever remembers their state forgets it, and takes them out of here."""

@@ -27,12 +27,12 @@ from tests.crash.verify import git, stock_refs
 
 __all__ = ["node"]
 
-WRITTEN, ALL = 4, 8
+WRITTEN, ALL = 2, 6
 
 
 @pytest.fixture
 async def busy(node: Node) -> Node:
-    """With four rounds in its files, and four more in the log alone."""
+    """With two rounds in its files, and four more in the log alone."""
     for number in range(ALL):
         await node.push()
         if number == WRITTEN - 1:
