@@ -71,6 +71,8 @@ class ReplicaFiles:
         self.commands = commands
         self.step = step
         self.snapshots = SnapshotCache()
+        self.upkept: list[ReplicaKey] = []
+        """Once for each that is inside `at_upkeep`."""
         self._quarantines: dict[tuple[ReplicaKey, RoundId], Path] = {}
         self._whole: dict[tuple[ReplicaKey, RoundId], WholePack] = {}
         self._workshops: dict[Path, ReplicaKey] = {}
@@ -246,6 +248,16 @@ class ReplicaFiles:
             except BaseException:
                 self.forget(key)
                 raise
+
+    @asynccontextmanager
+    async def at_upkeep(self, key: ReplicaKey) -> AsyncIterator[None]:
+        """Have git make files in a replica inside, without its lock: they are not what a crash has left."""
+        async with self.lock(key):
+            self.upkept.append(key)
+        try:
+            yield
+        finally:
+            self.upkept.remove(key)
 
     def begin_change(self, key: ReplicaKey) -> None:
         """Tell the next start that the replica is being changed, and `release` it. Waits for the disk."""

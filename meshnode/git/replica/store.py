@@ -379,7 +379,7 @@ class GitReplicaStore:
     async def _purge(self, key: ReplicaKey) -> None:
         async with self._replicas.lock(key):
             await self._replicas.write_out(key)
-            is_first = key not in self._tidied
+            is_first = key not in self._tidied and key not in self._replicas.upkept
             if is_first:
                 await on_disk(tidy_after_crash, self._layout, key)
                 self._tidied.add(key)

@@ -81,6 +81,10 @@ class GitUpkeep:
 
     async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         """Make one pack of several."""
+        async with self._replicas.at_upkeep(key):
+            return await self._combine(key, packs, is_urgent=is_urgent)
+
+    async def _combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool) -> UpkeepReport:
         state = await self._replicas.load(key)
         if state is None:
             raise RepositoryNotFound("replica is not on this node", repository=key.repository)
@@ -148,9 +152,9 @@ class GitUpkeep:
 
     async def write_commit_graph(self, key: ReplicaKey) -> None:
         """Write a new layer, or all of it where layers became many."""
-        await self._run(
-            key, ["commit-graph", "write", "--reachable", "--split", "--no-progress"], b"", GRAPH_MS, NICENESS
-        )
+        args = ["commit-graph", "write", "--reachable", "--split", "--no-progress"]
+        async with self._replicas.at_upkeep(key):
+            await self._run(key, args, b"", GRAPH_MS, NICENESS)
         await on_disk(_touch, _graph_of(self._replicas.layout.objects(key)))
 
     async def pack_references(self, key: ReplicaKey, *, is_asked: bool = False) -> int:

@@ -202,6 +202,24 @@ async def test_an_exchange_that_an_error_broke_off_is_ended_by_the_next_one(git_
     assert len(pack_files(repository)) == 2
 
 
+async def test_a_first_scrub_takes_no_running_combination_for_what_a_crash_left(git_disk: GitTestDisk) -> None:
+    stores, purges = await many_packs(git_disk), []
+
+    @contextmanager
+    def observer(change: Change) -> Iterator[None]:
+        if change.kind == "pack-objects" and not purges:
+            purges.append(asyncio.ensure_future(stores.store.purge(KEY)))
+        yield
+
+    durable.observe(observer)
+    try:
+        report = await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
+    finally:
+        durable.observe(None)
+    await purges[0]
+    assert report.packs_after == 1
+
+
 async def test_damaged_pack_is_not_combined_and_nothing_is_removed(git_disk: GitTestDisk) -> None:
     stores = await many_packs(git_disk)
     packs = await stores.upkeep.packs(KEY)
