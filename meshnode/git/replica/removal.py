@@ -82,11 +82,15 @@ async def remove_deleted(replicas: ReplicaFiles, key: ReplicaKey) -> list[Replic
     return removed
 
 
-def sweep(layout: Layout, key: ReplicaKey, kept: Collection[Path]) -> None:
-    """Remove the replica's quarantines except `kept`, and everything in the trash."""
-    for path in find_names(layout.incoming, [f"{parse_repository_id(key.repository)}.*"]):
-        if path not in kept:
-            remove_tree(path)
+def list_incoming(layout: Layout, key: ReplicaKey) -> set[Path]:
+    """The replica's quarantines, workshops and the like, in use or not."""
+    return set(find_names(layout.incoming, [f"{parse_repository_id(key.repository)}.*"]))
+
+
+def sweep(layout: Layout, left: Collection[Path]) -> None:
+    """Remove those of `list_incoming` that were `left`, and everything in the trash."""
+    for path in sorted(left):
+        remove_tree(path)
     empty_trash(layout)
 
 

@@ -34,7 +34,7 @@ from meshnode.git.replica.mending import mend_replica
 from meshnode.git.replica.objects import GitPackStore
 from meshnode.git.replica.quarantine import drop_quarantine
 from meshnode.git.replica.refs import remove_all_refs
-from meshnode.git.replica.removal import remove_deleted, remove_replica, sweep, tidy_after_crash
+from meshnode.git.replica.removal import list_incoming, remove_deleted, remove_replica, sweep, tidy_after_crash
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.replica_reads import GitReplicaReader
 from meshnode.git.replica.round_steps import RoundSteps
@@ -388,14 +388,15 @@ class GitReplicaStore:
             state = await self._replicas.load_locked(key)
             if is_first and state is not None:
                 await mend_replica(self._replicas, state)
-            await on_disk(self._sweep, key, self._replicas.places_in_use(key), has_journal=state is not None)
+            there = await on_disk(list_incoming, self._layout, key)  # first: new ones are made without the lock
+            await on_disk(self._sweep, key, there - self._replicas.places_in_use(key), has_journal=state is not None)
             if state is not None and state.is_deleted:
                 self._tidied.difference_update(await remove_deleted(self._replicas, key))
 
-    def _sweep(self, key: ReplicaKey, in_use: Collection[Path], *, has_journal: bool) -> None:
+    def _sweep(self, key: ReplicaKey, left: Collection[Path], *, has_journal: bool) -> None:
         if has_journal:
             drop_strays(self._layout.journal(key))
-        sweep(self._layout, key, in_use)
+        sweep(self._layout, left)
 
 
 def _possible_tags(edits: Sequence[RefEdit]) -> dict[RefName, ObjectId]:

@@ -220,6 +220,25 @@ async def test_a_first_scrub_takes_no_running_combination_for_what_a_crash_left(
     assert report.packs_after == 1
 
 
+async def test_a_scrub_leaves_a_place_that_is_made_while_it_sweeps(git_disk: GitTestDisk) -> None:
+    stores, made = await many_packs(git_disk), []
+    (stores.replicas.layout.journal(KEY) / f"{'1' * 32}.pack").touch()
+
+    @contextmanager
+    def observer(change: Change) -> Iterator[None]:
+        if change.kind == "unlink" and change.path.parent.name == "journal":
+            made.append(stores.replicas.new_check(KEY))
+            made[0].mkdir()
+        yield
+
+    durable.observe(observer)
+    try:
+        await stores.store.purge(KEY)
+    finally:
+        durable.observe(None)
+    assert made[0].exists()
+
+
 async def test_damaged_pack_is_not_combined_and_nothing_is_removed(git_disk: GitTestDisk) -> None:
     stores = await many_packs(git_disk)
     packs = await stores.upkeep.packs(KEY)
