@@ -2,13 +2,14 @@
 
     rounds follow each other --> their files are folded in memory --> a reader, or the checkpoint: each is written once
 
-Rule: whoever changes or writes those of a replica holds the log's lock for it (`redo_log.py`). A replica is here until all of its files are
-written.
+Rule: a replica is here until all of its files are written. A round never waits for that: one thread does the steps of all replicas, and
+would follow a checkpoint from each to the next.
 """
 
 from __future__ import annotations
 
 import logging
+import threading
 from collections import Counter
 from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
@@ -27,6 +28,7 @@ log = logging.getLogger("meshnode.git")
 
 FILES_MAX: Final = 200
 """Of one replica: whoever reads there waits until they are written."""
+_LOCKS: Final = 64
 
 Join = Callable[[Files], Sequence[FileState]]
 """Says which fewer files may take the place of some, and that those are gone."""
@@ -34,13 +36,14 @@ Join = Callable[[Files], Sequence[FileState]]
 
 @dataclass(eq=False, slots=True)
 class _Deferred:
-    """The files of one replica."""
+    """Files of one replica that are written together."""
 
     since: Segment
     """Where their first entry lies."""
     files: Files = field(default_factory=dict)
     is_begun: bool = False
-    """Some may have been written."""
+    """Some may have been written; later ones are not folded in."""
+    has_failed: bool = False
 
 
 class DeferredFiles:
@@ -54,7 +57,10 @@ class DeferredFiles:
         """A replica's files are deferred when so many rounds were applied in two turns, and nobody wanted the files in between."""
         self.lost: Final[set[ReplicaKey]] = set()
         """Replicas so damaged that their files were given up. Whoever remembers their state forgets it, and takes them out of here."""
-        self._replicas: dict[ReplicaKey, _Deferred] = {}
+        self._replicas: dict[ReplicaKey, list[_Deferred]] = {}
+        """Oldest first; all but the last are begun."""
+        self._lock = threading.Lock()
+        self._writing = [threading.Lock() for _ in range(_LOCKS)]
         self._rounds: tuple[Counter[ReplicaKey], Counter[ReplicaKey]] = Counter(), Counter()
         """Those of this turn, and of the one before."""
 
@@ -76,40 +82,64 @@ class DeferredFiles:
 
     def takes(self, key: ReplicaKey) -> bool:
         """Whether the files of a replica's next round are to be deferred."""
-        if (deferred := self._replicas.get(key)) is not None:
-            return not deferred.is_begun and len(deferred.files) < FILES_MAX
+        with self._lock:
+            if parts := self._replicas.get(key):
+                return not parts[0].has_failed and sum([len(part.files) for part in parts]) < FILES_MAX
         return sum([rounds[key] for rounds in self._rounds]) >= self.after_rounds
 
     def end_of(self, key: ReplicaKey, name: str) -> int | None:
         """The length that a file is to have; None: that which it has."""
-        known = self._replicas[key].files.get(name) if key in self._replicas else None
-        return None if known is None else known.offset + len(known.data or b"")
+        with self._lock:
+            known = [part.files[name] for part in self._replicas.get(key, ()) if name in part.files]
+        return known[-1].offset + len(known[-1].data or b"") if known else None
 
     def begin_in(self, key: ReplicaKey, segments: Container[Segment]) -> bool:
         """Whether a replica has files whose first entry lies in one of these."""
-        return key in self._replicas and self._replicas[key].since in segments
+        with self._lock:
+            return key in self._replicas and self._replicas[key][0].since in segments
 
     def add(self, key: ReplicaKey, files: Sequence[FileState], segment: Segment) -> None:
         """Take the files of an entry that is durable."""
-        fold_files(self._replicas.setdefault(key, _Deferred(segment)).files, files)
+        with self._lock:
+            parts = self._replicas.setdefault(key, [])
+            if not parts or parts[-1].is_begun:
+                parts.append(_Deferred(segment))
+            fold_files(parts[-1].files, files)
+
+    def writing(self, key: ReplicaKey) -> threading.Lock:
+        """The lock of whoever writes a replica's files without its own: they all have one name for what is half written."""
+        return self._writing[hash(key) % _LOCKS]
 
     def write(self, key: ReplicaKey, *, may_join: bool = False) -> None:
-        """Write those of a replica; to join some costs an entry. Raises OSError for a reason that may pass: they stay here then."""
-        deferred, top = self._replicas.get(key), self._layout.repository(key)
-        if deferred is None:
-            return
-        if may_join and not deferred.is_begun:
-            deferred.files = self._joined(key, deferred.files)
-        deferred.is_begun = True
+        """Write those that a replica has now; to join some costs an entry. Raises OSError for a reason that may pass: they stay then."""
+        with self.writing(key):
+            with self._lock:
+                parts = list(self._replicas.get(key, ()))
+                for part in parts:
+                    part.is_begun = True
+            for part in parts:
+                if may_join and not parts[0].has_failed:
+                    part.files = self._joined(key, part.files)
+                try:
+                    self._write(key, part.files)
+                except OSError:
+                    part.has_failed = True
+                    raise
+                with self._lock:
+                    self._replicas[key].remove(part)
+                    if not self._replicas[key]:
+                        del self._replicas[key]
+
+    def _write(self, key: ReplicaKey, files: Files) -> None:
+        top = self._layout.repository(key)
         try:
             try:
-                write_files(top, deferred.files, {})
+                write_files(top, files, {})
             except OSError:  # perhaps only something left over in the way
-                redo_files(top, deferred.files)
+                redo_files(top, files)
         except Corrupt as error:
             log.warning("replica_not_redone", extra={"repository": key.repository, "error": str(error)})
             self.lost.add(key)
-        del self._replicas[key]
 
     def _joined(self, key: ReplicaKey, files: Files) -> Files:
         """Where its entry fails and holds all the same, a start puts the new files in the place of the others."""

@@ -88,11 +88,6 @@ class RedoLog:
         """Whether a round that is applied now goes by `defer`, if it is plain."""
         return key not in self._begun and self.deferred.takes(key)
 
-    def deferred_end(self, key: ReplicaKey, name: str) -> int | None:
-        """The length that a file is to have; None: that which it has."""
-        with self._lock_of(key):
-            return self.deferred.end_of(key, name)
-
     # ------------------------------------------------------------ steps
 
     def read(self, key: ReplicaKey, name: str) -> bytes | None:
@@ -135,15 +130,13 @@ class RedoLog:
         """Write what is deferred of a replica, for somebody who wants it. After an error that may pass it stays so."""
         if key in self.deferred:
             self.deferred.note_reader(key)
-            with self._lock_of(key):
-                self.deferred.write(key)
+            self.deferred.write(key)
 
     def redo(self, key: ReplicaKey) -> None:
         """Write what is unwritten of a replica. After an error that may pass it stays unwritten."""
         self.write_deferred(key)
         if key in self._unwritten:
-            with self._lock_of(key):
-                self.deferred.write(key)
+            with self.deferred.writing(key), self._lock_of(key):
                 if key in self._unwritten:
                     self._redo(key)
 
@@ -192,9 +185,8 @@ class RedoLog:
             hindrance = None
             for key, _ in named:
                 try:
-                    with self._lock_of(key):
-                        if self.deferred.begin_in(key, closed):
-                            self.deferred.write(key, may_join=may_join)
+                    if self.deferred.begin_in(key, closed):
+                        self.deferred.write(key, may_join=may_join)
                     if key in self._unwritten and self._since.get(key) in (None, *closed):
                         self.redo(key)
                 except OSError as error:  # the others may do without what this one lacks

@@ -95,7 +95,7 @@ class SmallSteps:
             return False
         line, gone = format_line(round_, encoded), FileState(f"{kept}.json", None)
         if _moves_branches(round_) and self._redo.may_defer(key):
-            end = self._redo.deferred_end(key, _HISTORY) or self._replicas.history(key).end()
+            end = self._redo.deferred.end_of(key, _HISTORY) or self._replicas.history(key).end()
             yield from self._redo.defer(
                 key, [*objects, *_plan_refs(round_.edits), FileState(_HISTORY, line, end), gone]
             )

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import shutil
+import threading
 from collections.abc import AsyncIterator
 
 import pytest
@@ -12,6 +14,7 @@ from meshnode.base.errors import Overloaded, ReplicaBehind
 from meshnode.base.ids import Generation, RoundId
 from meshnode.config import PushSettings
 from meshnode.git.disk import deferred_files
+from meshnode.git.disk.durable import Change
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.replica.description import describe_disk
@@ -113,6 +116,27 @@ async def test_two_turns_make_one_pack_of_them_and_leave_an_open_vote_in_the_log
     assert git(busy.path, "fsck", "--full", "--strict").returncode == 0
     await busy.apply(round_)
     await busy.check(ALL + 1)
+
+
+async def test_rounds_go_on_while_a_turn_writes_the_files_of_those_before(busy: Node) -> None:
+    is_writing, may_end = threading.Event(), threading.Event()
+
+    def hold(change: Change) -> int:
+        if change.path.name == "redo.tmp":
+            is_writing.set()
+            assert may_end.wait(60)
+        return 0
+
+    busy.replicas.redo.turn()
+    busy.refuse = hold
+    turning = asyncio.ensure_future(asyncio.to_thread(busy.replicas.redo.turn))
+    assert await asyncio.to_thread(is_writing.wait, 60)
+    await busy.push()
+    await busy.push()
+    may_end.set()
+    await turning
+    await busy.check(ALL + 2)
+    assert [one.generation for one in busy.replicas.history(KEY).after(Generation(0), 99)] == [*range(1, ALL + 3)]
 
 
 async def test_a_checkpoint_leaves_no_entry(busy: Node) -> None:
