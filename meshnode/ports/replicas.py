@@ -217,7 +217,7 @@ class ReplicaReader(Protocol):
         ...
 
     async def references(self, key: ReplicaKey) -> RefsSnapshot:
-        """`snapshot` for a caller that asks only this disk's three faces what they lead to: others may not find it yet."""
+        """`snapshot` for a vote or a draft. Only this reader and the `PackStore` may be asked for their objects: files may follow late."""
         ...
 
     async def history(self, key: ReplicaKey, after: Generation, limit: int = 200) -> list[Round]:
