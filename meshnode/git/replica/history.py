@@ -71,7 +71,7 @@ class History:
                 size, line = os.fstat(file.fileno()).st_size, file.readline()
         except FileNotFoundError:
             return False
-        if not line.endswith(b"\n") or b"\0" in line:  # the only one, and cut short
+        if len(line) == size:  # the only one, which a crash may have cut short
             return False
         first = _parse_line(line[:-1], self._path).generation
         return newest - first >= 2 * self._rounds_kept or size > 2 * self._bytes_kept

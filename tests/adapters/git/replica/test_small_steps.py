@@ -212,6 +212,16 @@ async def test_only_a_round_after_which_the_history_is_rewritten_leaves_the_log(
     assert [one.generation for one in node.replicas.history(KEY).beyond(0)] == [*range(first, 65)]
 
 
+async def test_zeros_in_the_first_of_many_lines_of_the_history_are_damage(node: Node) -> None:
+    for _ in range(63):
+        await node.push()
+    await node.replicas.checkpoint()
+    with (node.path / "mesh/history").open("r+b") as file:
+        file.write(bytes(8))
+    with pytest.raises(Corrupt, match="damaged line"):
+        await node.push()
+
+
 async def test_a_replica_that_is_only_promised_is_there_for_whoever_looks(node: Node) -> None:
     round_ = await node.vote()
     assert [one.prepared for one in describe_disk(node.data)[0]] == [(round_,)]
