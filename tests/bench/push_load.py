@@ -5,16 +5,14 @@ The packs are made before the time runs, and sent over connections that stay ope
 
 from __future__ import annotations
 
-import http.client
 import statistics
-import threading
 import time
 from collections.abc import Sequence
-from contextlib import closing
 from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
+from tests.bench.closed_loop import post, send_all
 from tests.chaos.packs import GitObject, make_commit, make_file, make_pack, make_tree
 from tests.e2e.raw import ZERO, pkt
 
@@ -22,7 +20,7 @@ FILE_BYTES: Final = 2_000
 DIRECTORIES: Final = 10
 FILES: Final = 10
 CHANGED_MAX: Final = 10
-TYPE: Final = {"Content-Type": "application/x-git-receive-pack-request"}
+TYPE: Final = "application/x-git-receive-pack-request"
 
 
 @dataclass
@@ -50,7 +48,7 @@ class _Writer:
             root = make_tree(trees)
             commit = make_commit(self.tip, f"{self.branch} {self.chance.random()}", root)
             objects = [*changed.values(), *(trees[directory] for directory in touched), root, commit]
-            self.requests.append(_body(self.branch, self.tip, commit.oid, objects))
+            self.requests.append(_request(self.path, self.branch, self.tip, commit.oid, objects))
             self.tip = commit.oid
 
 
@@ -84,9 +82,9 @@ class PushLoad:
         for number, slug in enumerate(self._slugs):
             names = ["refs/heads/main"]
             names += [f"refs/heads/w{one}" for one in range(self._count) if number == one % len(self._slugs)]
-            with closing(http.client.HTTPConnection("127.0.0.1", ports[0], timeout=120)) as connection:
-                for name in names:
-                    _send(connection, slug, _body(name, ZERO, root.oid, objects))
+            send_all([(ports[0], [_request(slug, name, ZERO, root.oid, objects) for name in names])], self._note)
+        assert not self.failures, self.failures[0]
+        self._seconds.clear()
         for number in range(self._count):
             slug = self._slugs[number % len(self._slugs)]
             own = {directory: dict(inside) for directory, inside in files.items()}
@@ -100,16 +98,12 @@ class PushLoad:
 
     def run(self, ports: Sequence[int]) -> float:
         """Send all that is prepared, each writer one after the other; seconds a push."""
-        threads = [
-            threading.Thread(target=self._write, args=(writer, ports[number % len(ports)]))
-            for number, writer in enumerate(self._writers)
-        ]
+        clients = [(ports[number % len(ports)], writer.requests) for number, writer in enumerate(self._writers)]
         began = time.perf_counter()
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
+        send_all(clients, self._note)
         took = time.perf_counter() - began
+        for writer in self._writers:
+            writer.requests.clear()
         self._rates.append(self.sent / took)
         return took / self.sent
 
@@ -123,28 +117,17 @@ class PushLoad:
         rate = statistics.median(self._rates)
         return f"{rate:.0f} a second, p50 {1000 * cuts[49]:.0f} ms, p99 {1000 * cuts[98]:.0f} ms, {len(self.failures)} failed"
 
-    def _write(self, writer: _Writer, port: int) -> None:
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=120)
-        for request in writer.requests:
-            began = time.perf_counter()
-            try:
-                _send(connection, writer.path, request)
-            except (RuntimeError, OSError) as error:  # stock git refuses some while it tidies up by itself
-                self.failures.append(error)
-            self._seconds.append(time.perf_counter() - began)
-        writer.requests.clear()
-        connection.close()
+    def _note(self, answer: bytes | OSError, seconds: float) -> None:
+        self._seconds.append(seconds)
+        if isinstance(answer, OSError):
+            self.failures.append(answer)
+        elif b"ok refs/heads/" not in answer:  # stock git refuses some while it tidies up by itself
+            self.failures.append(RuntimeError(f"a push was refused: {answer[:300]!r}"))
 
 
-def _send(connection: http.client.HTTPConnection, slug: str, body: bytes) -> None:
-    connection.request("POST", f"/{slug}.git/git-receive-pack", body, TYPE)
-    answer = connection.getresponse().read()
-    if b"ok refs/heads/" not in answer:
-        raise RuntimeError(f"a push was refused: {answer[:300]!r}")
-
-
-def _body(branch: str, old: str, new: str, objects: Sequence[GitObject]) -> bytes:
-    return pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000" + make_pack(objects)
+def _request(slug: str, branch: str, old: str, new: str, objects: Sequence[GitObject]) -> bytes:
+    body = pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000" + make_pack(objects)
+    return post(f"/{slug}.git/git-receive-pack", TYPE, body)
 
 
 def _file(chance: Random) -> GitObject:

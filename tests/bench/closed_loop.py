@@ -1,0 +1,100 @@
+"""Sends prepared HTTP requests over many connections, each connection one after the other.
+
+One thread and no parser of headers: the client shares its processors with the server that it measures.
+"""
+
+from __future__ import annotations
+
+import re
+import selectors
+import socket
+import time
+from collections.abc import Callable, Iterable
+from typing import Final
+
+TIMEOUT_S: Final = 120
+_LENGTH: Final = re.compile(rb"\r\ncontent-length: *(\d+)")
+
+OnAnswer = Callable[[bytes | OSError, float], None]
+"""Told the body of an answer, or why there is none, and the seconds since its request."""
+
+
+def post(path: str, content_type: str, body: bytes) -> bytes:
+    """A whole request."""
+    head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {content_type}\r\nContent-Length: {len(body)}"
+    return f"{head}\r\n\r\n".encode() + body
+
+
+def send_all(clients: Iterable[tuple[int, Iterable[bytes]]], on_answer: OnAnswer) -> None:
+    """Have each client, a port and its requests, send the next one when the one before is answered."""
+    with selectors.DefaultSelector() as selector:
+        for port, requests in clients:
+            _Client(selector, port, requests, on_answer).send_next()
+        while selector.get_map():
+            ready = selector.select(TIMEOUT_S)
+            assert ready, "nobody is answered"
+            for key, _ in ready:
+                key.data.read()
+
+
+class _Client:
+    def __init__(self, selector: selectors.BaseSelector, port: int, requests: Iterable[bytes], on_answer: OnAnswer):
+        self._selector, self._port, self._requests, self._on_answer = selector, port, iter(requests), on_answer
+        self._socket: socket.socket | None = None
+        self._answer, self._began = b"", 0.0
+
+    def send_next(self) -> None:
+        for request in self._requests:
+            self._answer, self._began = b"", time.perf_counter()
+            try:
+                (self._socket or self._connect()).sendall(request)
+                return
+            except OSError as error:
+                self._end(error)
+        self._close()
+
+    def read(self) -> None:
+        try:
+            piece = self._socket.recv(1 << 16)
+        except OSError:
+            piece = b""
+        self._answer += piece
+        head, is_there, rest = self._answer.partition(b"\r\n\r\n")
+        body = _body_of(head.lower(), rest) if is_there else None
+        if body is None and piece:
+            return
+        if b"\r\nconnection: close" in head.lower():
+            self._close()
+        self._end(ConnectionError(f"the answer broke off: {self._answer[:300]!r}") if body is None else body)
+        self.send_next()
+
+    def _end(self, result: bytes | OSError) -> None:
+        self._on_answer(result, time.perf_counter() - self._began)
+        if isinstance(result, OSError):
+            self._close()
+
+    def _connect(self) -> socket.socket:
+        self._socket = socket.create_connection(("127.0.0.1", self._port))
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._selector.register(self._socket, selectors.EVENT_READ, self)
+        return self._socket
+
+    def _close(self) -> None:
+        if self._socket is not None:
+            self._selector.unregister(self._socket)
+            self._socket.close()
+            self._socket = None
+
+
+def _body_of(head: bytes, rest: bytes) -> bytes | None:
+    """The body, with a length or in chunks; None until all of it has come."""
+    if length := _LENGTH.search(head):
+        return rest if len(rest) >= int(length[1]) else None
+    body = b""
+    while True:
+        line, is_whole, rest = rest.partition(b"\r\n")
+        if not is_whole or len(rest) < (size := int(line, 16)) + 2:
+            return None
+        if not size:
+            return body
+        body, rest = body + rest[:size], rest[size + 2 :]
