@@ -76,7 +76,9 @@ def _replace(original: T, /, **changes: object) -> T:
 
 @cache
 def _copier(cls: type) -> Callable[..., Any]:
-    """Compile `cls(a=original.a if a is left out else a, ...)`."""
+    """Compile `cls(a=original.a if a is left out else a, ...)`; a struct (`structs.py`) has its own way."""
+    if hasattr(cls, "__struct_fields__"):
+        return cls.__replace__  # type: ignore[attr-defined, no-any-return]
     names = [field.name for field in dataclasses.fields(cls) if field.init]
     arguments = "".join(f", {name}=__left_out__" for name in names)
     values = ", ".join(f"{name}=__original__.{name} if {name} is __left_out__ else {name}" for name in names)

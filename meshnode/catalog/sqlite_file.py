@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
 from meshnode.base.errors import CatalogUnavailable, NotFound
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.catalog.checks import KEYS_MAX
 from meshnode.catalog.sqlite_batch import Batch, Transaction, keys_to_know
 from meshnode.catalog.sqlite_checkpoints import Checkpoints
@@ -80,7 +80,7 @@ def boottime_ms() -> int:
     return time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1_000_000
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class Changes:
     """What happened after a revision, oldest first."""
 

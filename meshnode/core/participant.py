@@ -22,7 +22,7 @@ from typing import Final, assert_never
 
 from meshnode.base.errors import RefConflict
 from meshnode.base.ids import Generation, RefName, RefValue, RoundId
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.core.record import Record, RoundOutcome, outcome_of
 from meshnode.core.refs import check_old_values
 from meshnode.core.round import Round
@@ -31,7 +31,7 @@ STORED_ROUNDS_MAX: Final = 256
 """Rounds kept for a base not yet applied; a learner further behind than that catches up by a full sync."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Position:
     """What a replica has applied. `generation` 0 and `round_id` None: nothing yet."""
 
@@ -39,54 +39,54 @@ class Position:
     round_id: RoundId | None
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Journal:
     """Make the round and its objects durable."""
 
     round: Round
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Apply:
     """Apply a published round; the replica is at its base."""
 
     round: Round
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Drop:
     """Forget a round that can never be published."""
 
     round_id: RoundId
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Grant:
     """Vote for the round."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Store:
     """Answer that the round is kept without a vote."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Refuse:
     """Answer that the round is not kept."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class FenceRound:
     """Make sure the round can never be published, then look at the record again."""
 
     round: Round
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Repair:
     """Something was missed: the repairer must compare this replica with the record."""
 

@@ -31,7 +31,7 @@ from meshnode.base.ids import (
     parse_repository_name,
     parse_round_id,
 )
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.core.decoding import Fields, decode
 from meshnode.core.formats import level_of
 from meshnode.core.keys import DECODED_MAX, encode_json
@@ -57,7 +57,7 @@ class RepositoryState(Enum):
     """A create was fenced off before it was published; the id is burnt."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class Record:
     """A repository's entry in the catalog."""
 

@@ -17,7 +17,7 @@ from typing import Final
 
 from meshnode.base.errors import RefConflict
 from meshnode.base.ids import HEAD, RefName, RefsDigest, RefValue
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 
 _MODULUS: Final = 1 << 256
 EMPTY_DIGEST: Final = RefsDigest("0" * 64)
@@ -26,7 +26,7 @@ EMPTY_DIGEST: Final = RefsDigest("0" * 64)
 _SHORT: Final = ("refs/{}", "refs/tags/{}", "refs/heads/{}", "refs/remotes/{}", "refs/remotes/{}/HEAD")
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class RefEdit:
     """One reference goes from `old` to `new`; None means the reference does not exist."""
 

@@ -28,7 +28,8 @@ from meshnode.base.ids import (
     parse_repository_name,
     parse_round_id,
 )
-from meshnode.base.quick_dataclass import dataclass, replace
+from meshnode.base.quick_dataclass import replace
+from meshnode.base.structs import struct
 from meshnode.core.decoding import Fields, decode, optional_text
 from meshnode.core.formats import INHERITED_REFS, SHARED_ROUNDS, level_of
 from meshnode.core.keys import encode_json
@@ -61,7 +62,7 @@ class ReplicaKey(NamedTuple):
     repository: RepositoryId
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Share:
     """One of several writes that a round carries."""
 
@@ -71,7 +72,7 @@ class Share:
     """How many of the round's edits are this write's: the first ones that no share before it has."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class Round:
     """One write, or several that came together, as every voter keeps it in its journal."""
 

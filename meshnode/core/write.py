@@ -29,6 +29,7 @@ from typing import Final, assert_never
 from meshnode.base.errors import InvariantViolated
 from meshnode.base.ids import Generation, NodeId
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.core.partition import Partition
 from meshnode.core.quorum import can_reach_quorum, has_quorum, quorum_size
 from meshnode.core.record import (
@@ -49,14 +50,14 @@ REPUBLISH_MAX: Final = 5
 # ---------------------------------------------------------------- events
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class VoteGranted:
     """A participant made the round durable on the right base."""
 
     node: NodeId
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class VoteMissing:
     """A participant refused, stored without a vote, or could not be reached: it will not vote any more."""
 
@@ -66,39 +67,39 @@ class VoteMissing:
     """The one that it has applied; 0 where it does not say."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class GraceElapsed:
     """The others had their time after the quorum was complete."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class VotingDeadline:
     """No more votes are waited for."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class PublishDone:
     """The compare-and-set took effect."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class PublishConflict:
     """The compare-and-set surely did not take effect: a revision was another."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class PublishRefused:
     """The compare-and-set surely did not take effect: the catalog never took it."""
 
     reason: str
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class PublishUnknown:
     """The compare-and-set may have taken effect, or still may."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class RecordRead:
     """The record and the partition as the catalog holds them now."""
 
@@ -108,17 +109,17 @@ class RecordRead:
     """Whether the repository is configured otherwise than when the round was checked."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class FenceDone:
     """The record has a new revision at the old generation."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class FenceFailed:
     """The fence met another revision, or its own outcome is unknown: read again."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class TimeUp:
     """The time for finding the outcome is over."""
 
@@ -141,12 +142,12 @@ Event = (
 # ---------------------------------------------------------------- effects
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class StartGrace:
     """Wait a short, bounded time for the votes still out."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Publish:
     """Put `record` where the record and the partition are still at the revisions last read, and the repository's
     configuration at the one that the round was checked by.
@@ -155,26 +156,26 @@ class Publish:
     record: Record
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class ReadRecord:
     """Read record and partition, linearizably."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Fence:
     """Put `record` where the record is still at the revision last read."""
 
     record: Record
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class TellCommit:
     """Tell these nodes that the round is published."""
 
     nodes: tuple[NodeId, ...]
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class TellAbort:
     """Tell these nodes that the round can never be published."""
 
@@ -191,7 +192,7 @@ class Outcome(Enum):
     UNKNOWN = "unknown"
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Finish:
     """The round is over; `record` is the published one, None otherwise."""
 

@@ -22,7 +22,7 @@ from urllib.parse import parse_qsl, unquote_to_bytes
 
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import Generation, RepositoryName, parse_repository_name
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.http.status import LFS, Refused
 from meshnode.ports import Consistency, ConsistencyLevel, GitService
 
@@ -53,7 +53,7 @@ class Step(Enum):
     EXCHANGE = "POST"
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Target:
     """A request of git's protocol."""
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from typing import Protocol
 
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Entry:
     """A key's value and the catalog revision that wrote it."""
 
@@ -17,7 +17,7 @@ class Entry:
     revision: int
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Compare:
     """A condition of a transaction: `key` was last written at `revision`; 0 means it does not exist."""
 
@@ -25,7 +25,7 @@ class Compare:
     revision: int
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Put:
     """Write `value`; with `lease`, the key goes away when the lease ends."""
 
@@ -34,14 +34,14 @@ class Put:
     lease: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Delete:
     """Remove `key`; nothing happens where it does not exist."""
 
     key: str
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class WatchEvent:
     """Something below a watched prefix changed. A hint: it may come twice, late, or coalesced.
 

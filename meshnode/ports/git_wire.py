@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Protocol
 
 from meshnode.base.ids import ObjectId, RefName
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.ports.replicas import RefsSnapshot
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class PushCommand:
     """One line of a push: what the client wants a reference to be. None: does not exist."""
 
@@ -22,7 +22,7 @@ class PushCommand:
     """Why this command alone cannot be done (hostile name, wrong oid length); "" if it can be tried."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@struct(kw_only=True)
 class Push:
     """A parsed receive-pack request; `pack` is what follows the commands, to be read once."""
 
@@ -40,7 +40,7 @@ class Push:
         return "atomic" in self.capabilities
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class CommandResult:
     """How one command of a push ended: `error` "" is ok."""
 

@@ -7,7 +7,7 @@ from enum import Enum, auto
 from typing import Final, Protocol
 
 from meshnode.base.ids import ObjectId, RoundId
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 
 MISSED_PACK_BYTES_MAX: Final = 256 << 10
@@ -16,7 +16,7 @@ OBJECTS_MISSING: Final = "objects are missing"
 """What `PackIngest.check_connected` says of a tip that leads to what is neither here nor in the pack."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class PackFix:
     """How a raw pack stream becomes the indexed pack: `index-pack --fix-thin` rewrites the header's object
     count, appends missing bases and a new trailer. `header + raw[12:body_end] + tail` is the final pack.
@@ -32,7 +32,7 @@ class PackFix:
     """Length of the index that is shipped after this."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class WholePack:
     """A pack in memory as it travels to every replica: `fix` changes nothing of `data`."""
 

@@ -9,6 +9,7 @@ from typing import Protocol
 
 from meshnode.base.ids import Generation, NodeId, ObjectId, RefsDigest, RoundId
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.ports.packs import PackFix, WholePack
 from meshnode.ports.replicas import RefsSnapshot, ReplicaState
@@ -23,7 +24,7 @@ class VoteKind(Enum):
     REFUSED = "refused"
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class Vote:
     """A participant's answer to Prepare, with the generation it has applied."""
 
@@ -95,7 +96,7 @@ class StageIndex:
     data: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class StagePrepare:
     """Last message: the objects are complete, vote on the round."""
 
@@ -107,7 +108,7 @@ class StagePrepare:
 StageMessage = StageChunk | StageFix | StageIndex | StagePrepare
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class StageOpen:
     """What a prepare stream begins with."""
 

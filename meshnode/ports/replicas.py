@@ -18,11 +18,12 @@ from meshnode.base.ids import (
     RoundId,
 )
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.core.accounts import ReplicaAccount
 from meshnode.core.round import ReplicaKey, Round
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class ReplicaState:
     """What a replica's own files say of it."""
 

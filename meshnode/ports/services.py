@@ -9,6 +9,7 @@ from typing import Protocol
 from meshnode.base.errors import MeshError
 from meshnode.base.ids import Generation, NodeId, PartitionId, RefName, RefValue, RepositoryId, RepositoryName, RoundId
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.core.avoided import AvoidOrder
 from meshnode.core.cluster import ClusterSettings
 from meshnode.core.nodes import Node, NodeState, OnlineNode
@@ -29,7 +30,7 @@ class RefChange:
     new: RefValue | str
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class WriteResult:
     """A write that is published."""
 

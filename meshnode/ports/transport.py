@@ -9,6 +9,7 @@ from typing import Protocol
 
 from meshnode.base.ids import Generation, NodeId, RepositoryId, RepositoryName
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 
 
 class ConsistencyLevel(Enum):
@@ -19,7 +20,7 @@ class ConsistencyLevel(Enum):
     ANY = "any"
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Consistency:
     """A read's demand: VERIFIED, AT_LEAST a generation, or ANY."""
 
@@ -36,7 +37,7 @@ class GitService(Enum):
     RECEIVE_PACK = "git-receive-pack"
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class TransportRequest:
     """One smart-HTTP request or one TransportService call."""
 
@@ -80,7 +81,7 @@ class PushOutcome:
     """Whether they say that nobody knows what became of it."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@struct(kw_only=True)
 class TransportReply:
     """An answer in bytes. Iterate `body` to its end, or aclose() it: then everything behind it stops."""
 

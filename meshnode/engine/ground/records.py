@@ -17,7 +17,7 @@ from typing import Final, TypeAlias
 
 from meshnode.base.errors import Corrupt, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import PartitionId, RepositoryId, RepositoryName, parse_repository_id
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.structs import struct
 from meshnode.core.keys import config_key, listing_key, name_key, partition_key, record_key
 from meshnode.core.partition import Partition, decode_partition
 from meshnode.core.record import Record, RepositoryState, comes_to_list, decode_record
@@ -40,7 +40,7 @@ _Waiter: TypeAlias = tuple[Sequence[str], "asyncio.Future[list[Entry | None]]"]
 """What one read asks for, and its answer."""
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
+@struct(kw_only=True)
 class RecordAt:
     """A record and its partition, read at one catalog revision, with what a compare-and-set must name."""
 

@@ -18,6 +18,7 @@ from typing import Any, Final, assert_never
 from meshnode.base.errors import CatalogUnavailable, Forbidden, InvalidRequest, MeshError, NotFound, Unauthenticated
 from meshnode.base.ids import NodeId, RepositoryId
 from meshnode.base.moving_median import MovingMedian
+from meshnode.base.structs import struct
 from meshnode.config import ReplicationSettings
 from meshnode.core import write as rules
 from meshnode.core.keys import config_key, partition_key, record_key
@@ -41,7 +42,7 @@ NOT_APPLIED: Final = (CatalogUnavailable, Forbidden, Unauthenticated, InvalidReq
 """What says of a transaction that it was surely not applied; any other error leaves that open."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@struct(kw_only=True)
 class NameChange:
     """What a publish also does to names: reserve, release."""
 

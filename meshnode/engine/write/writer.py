@@ -25,6 +25,7 @@ from meshnode.base.errors import (
     RepositoryNotFound,
 )
 from meshnode.base.ids import Generation, PartitionId, RefsDigest, RepositoryId, RepositoryName, RoundId
+from meshnode.base.structs import struct
 from meshnode.core.formats import CHOSEN_HEAD
 from meshnode.core.partition import Partition
 from meshnode.core.quorum import has_quorum, quorum_size
@@ -48,7 +49,7 @@ ATTEMPTS_MAX: Final = 4
 """Whole rounds tried for one API write when another coordinator was faster."""
 
 
-@dataclass(frozen=True, kw_only=True)
+@struct(kw_only=True)
 class Draft:
     """What a write wants to do, made inside the write slot."""
 
@@ -70,7 +71,7 @@ class Draft:
     """Whether the write says where HEAD is to lead; not remembered before every node can (`CHOSEN_HEAD`)."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Request:
     """Who asks, and by what a repetition is recognised ("" : it cannot be)."""
 

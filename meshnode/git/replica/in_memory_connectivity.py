@@ -20,6 +20,7 @@ from typing import Final
 
 from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import ObjectId
+from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
 from meshnode.git.replica.connectivity import NewPack
@@ -73,7 +74,7 @@ async def find_footing_of(
         return None
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class Brought:
     """What a pack brings."""
 

@@ -13,12 +13,12 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import RoundId, parse_object_id, parse_round_id
+from meshnode.base.structs import struct
 from meshnode.core.round import Round, decode_round, encode_round
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
@@ -32,7 +32,7 @@ HASH_BYTES: Final = {"sha1": 20, "sha256": 32}
 """Length of an object id, which is also that of the checksums in packs."""
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class JournalRecord:
     """A prepared round and the pack it brings, "" for none."""
 

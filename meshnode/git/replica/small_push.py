@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Final, Protocol
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import MeshError
 from meshnode.base.ids import ObjectId
+from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.git.replica.in_memory_connectivity import Brought, find_footing_of
 from meshnode.git.replica.journal import HASH_BYTES
@@ -43,7 +43,7 @@ class Surroundings(Protocol):
         ...
 
 
-@dataclass(frozen=True, slots=True)
+@struct()
 class ReplicaSurroundings:
     """The replica that a push comes to."""
 
