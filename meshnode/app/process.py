@@ -68,8 +68,14 @@ def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.set_threshold(*GARBAGE_AFTER)
     keep_freed_buffers()
+
+    async def run() -> int:
+        # The loop would list every generator, a dozen for each push, to close them at an end that it never comes to.
+        sys.set_asyncgen_hooks(firstiter=None)
+        return await serve()
+
     try:
-        return asyncio.Runner(loop_factory=uvloop.new_event_loop).run(serve())
+        return asyncio.Runner(loop_factory=uvloop.new_event_loop).run(run())
     except MeshError as error:
         log.error("node_refused", extra={"error": str(error)})  # noqa: TRY400 - a fact for the operator, no defect
         print(f"meshnode: {error}", file=sys.stderr)  # noqa: T201 - whoever started it in a terminal

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from typing import TypeVar
+from typing import Generic, TypeVar
 
 M = TypeVar("M")
 
@@ -16,10 +15,19 @@ async def close(iterator: object) -> None:
         await aclose()
 
 
-@asynccontextmanager
-async def closing(iterator: AsyncIterator[M]) -> AsyncIterator[AsyncIterator[M]]:
+class closing(Generic[M]):  # noqa: N801 - as contextlib's
     """Close an iterator at the end, even where it is left in the middle."""
-    try:
-        yield iterator
-    finally:
-        await close(iterator)
+
+    def __init__(self, iterator: AsyncIterator[M]) -> None:
+        self._iterator = iterator
+
+    async def __aenter__(self) -> AsyncIterator[M]:
+        return self._iterator
+
+    async def __aexit__(self, *_: object) -> None:
+        await close(self._iterator)
+
+
+async def once(item: M) -> AsyncIterator[M]:
+    """Yield one item."""
+    yield item

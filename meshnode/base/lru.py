@@ -29,8 +29,9 @@ class LruCache(Generic[K, V]):
         """
         self._weight_max = weight_max
         self._weigh = weigh
-        self._entries_max = weight_max if entries_max is None else entries_max
+        self._entries_max = weight_max if entries_max is None else min(entries_max, weight_max)
         self._weight = 0
+        """Counted only where entries are weighed."""
         self._entries: OrderedDict[K, V] = OrderedDict()
         self.peek: Final[Callable[[K], V | None]] = self._entries.get
         """The value kept under a key, None where there is none. Does not count as use: for thousands at once."""
@@ -44,20 +45,22 @@ class LruCache(Generic[K, V]):
 
     def put(self, key: K, value: V) -> None:
         """Keep a value in place of the one before. What is too heavy for the whole cache is not kept."""
-        self.drop(key)
-        weight = self._weight_of(key, value)
-        if weight > self._weight_max:
-            return
-        self._entries[key] = value
-        self._weight += weight
-        while self._weight > self._weight_max or len(self._entries) > self._entries_max:
-            self._weight -= self._weight_of(*self._entries.popitem(last=False))
+        entries, weigh = self._entries, self._weigh
+        if weigh is None:
+            entries[key] = value
+            entries.move_to_end(key)
+        else:
+            self.drop(key)
+            weight = weigh(key, value) or 1
+            if weight > self._weight_max:
+                return
+            entries[key] = value
+            self._weight += weight
+        while self._weight > self._weight_max or len(entries) > self._entries_max:
+            self.drop(next(iter(entries)))
 
     def drop(self, key: K) -> None:
         """Forget a key. Idempotent."""
         value = self._entries.pop(key, None)
-        if value is not None:
-            self._weight -= self._weight_of(key, value)
-
-    def _weight_of(self, key: K, value: V) -> int:
-        return 1 if self._weigh is None else self._weigh(key, value) or 1
+        if value is not None and self._weigh is not None:
+            self._weight -= self._weigh(key, value) or 1

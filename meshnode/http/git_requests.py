@@ -11,9 +11,9 @@ and with it everything that works behind it.
 from __future__ import annotations
 
 import asyncio
-import uuid
-from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+import os
+from collections.abc import Mapping
+from types import TracebackType
 from typing import Final
 
 from aiohttp import web
@@ -70,7 +70,7 @@ class GitRequests:
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Answer one request and write its line to the log; whatever happens, nothing is left running."""
-        request_id = uuid.uuid4().hex
+        request_id = os.urandom(16).hex()
         line = AccessLine(peer=request.remote or "", own=self._own, served_by=self._own, request_id=request_id)
         writer = ReplyWriter(request, own=self._own, bounds=self._bounds)
         exchange = _Exchange(request, writer, line)
@@ -113,7 +113,7 @@ class GitRequests:
             subjects=visitor.subjects,
         )
         if target.step is Step.ADVERTISE:
-            async with _within(self._config.limits.fetch_ms_max):
+            async with _Within(self._config.limits.fetch_ms_max):
                 reply = await self._transport.info_refs(wanted, target.service)
                 await _stream(exchange, reply, target, prefix=_service_header(target.service, line.version))
         else:
@@ -131,7 +131,7 @@ class GitRequests:
             else self._bounds.fetch_request_bytes_max,
             bounds=self._bounds,
         )
-        limit = _within(limits.push_ms_max, is_write=True) if is_push else _within(limits.fetch_ms_max)
+        limit = _Within(limits.push_ms_max, is_write=True) if is_push else _Within(limits.fetch_ms_max)
         size = exchange.request.content_length
         is_small = is_push and size is not None and size <= SMALL_BYTES_MAX
         async with self._admission.small_place() if is_small else self._admission.place(target.name), limit:
@@ -233,22 +233,29 @@ def _check_content_type(request: web.BaseRequest, service: GitService) -> None:
         raise Refused(415, f"content-type must be {expected}")
 
 
-@asynccontextmanager
-async def _within(limit_ms: int, *, is_write: bool = False) -> AsyncIterator[None]:
+class _Within:
     """Stop work that takes longer than `limit_ms`.
 
     Raises:
         DeadlineExceeded: a read took too long.
         OutcomeUnknown: a write did; it may have passed its commit point just before.
     """
-    try:
-        async with asyncio.timeout(limit_ms / 1_000) as deadline:
-            yield
-    except TimeoutError as error:
-        if not deadline.expired():
-            raise
-        if is_write:
-            raise OutcomeUnknown(
-                "the push took too long; fetch to see whether it took effect", limit_ms=limit_ms
-            ) from error
-        raise DeadlineExceeded("the request took too long", limit_ms=limit_ms) from error
+
+    def __init__(self, limit_ms: int, *, is_write: bool = False) -> None:
+        self._limit_ms = limit_ms
+        self._is_write = is_write
+
+    async def __aenter__(self) -> None:
+        self._deadline = await asyncio.timeout(self._limit_ms / 1_000).__aenter__()
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        try:
+            await self._deadline.__aexit__(kind, error, trace)
+        except TimeoutError as late:
+            if self._is_write:
+                raise OutcomeUnknown(
+                    "the push took too long; fetch to see whether it took effect", limit_ms=self._limit_ms
+                ) from late
+            raise DeadlineExceeded("the request took too long", limit_ms=self._limit_ms) from late

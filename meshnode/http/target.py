@@ -17,6 +17,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from enum import Enum
+from functools import lru_cache
 from typing import Final
 from urllib.parse import parse_qsl, unquote_to_bytes
 
@@ -35,6 +36,8 @@ METRICS: Final = "/metrics"
 _INFO_REFS: Final = "/info/refs"
 _LFS: Final = "/info/lfs/"
 """What git-lfs asks for beside a repository. By 501 it tells people what is missing; by 404, that the repository is."""
+TARGETS_KEPT: Final = 512
+"""Request lines whose meaning is remembered, of 8 KiB at most: clients ask the same again and again."""
 _QUERY_FIELDS_MAX: Final = 8
 _PROTOCOL_BYTES_MAX: Final = 255
 """Git sends `version=2`; a longer list of keys is not looked at."""
@@ -62,6 +65,7 @@ class Target:
     step: Step
 
 
+@lru_cache(TARGETS_KEPT)
 def parse_target(method: str, raw_target: str) -> Target:
     """What a request line asks for; the paths for machines are not this function's.
 

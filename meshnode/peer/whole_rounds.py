@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import field
 from functools import partial
@@ -127,7 +128,7 @@ class WholeRounds:
 
     def __init__(self, call: Call) -> None:
         self._call = call
-        self._lines: dict[NodeId, _Line] = {}
+        self._lines: defaultdict[NodeId, _Line] = defaultdict(_Line)
         self._gathering = Gathering(self._let_go)
         self._last: LruCache[RepositoryId, tuple[RoundId, float, bool]] = LruCache(REPOSITORIES_MAX)
         """The last round of each repository, when it went out, and whether it followed soon after the one before."""
@@ -136,7 +137,7 @@ class WholeRounds:
         """Have `node` vote on a round. Raises MeshError as `Peers.prepare`."""
         round_ = _Round(stage, whole_message(stage, CONTEXT["request_id"].get()))
         self._note(stage.round)
-        line = self._lines.setdefault(node, _Line())
+        line = self._lines[node]
         line.add(round_, is_held=self._gathering.enter(stage.round.round_id))
         try:
             self._send(node, line)
@@ -165,7 +166,7 @@ class WholeRounds:
     async def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:
         """Tell `node` that a round is published. Raises MeshError as `Peers.commit`."""
         published = _Published(pb.CommitRequest(key=key_message(key), round_id=round_id, generation=generation))
-        line = self._lines.setdefault(node, _Line())
+        line = self._lines[node]
         line.published.append(published)
         last = self._last.get(key.repository)
         wait_ms = SUCCESSOR_MS if line.is_busy or (last is not None and last[2]) else COMPANY_MS

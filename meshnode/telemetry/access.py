@@ -12,8 +12,7 @@ failed is logged at warning (a defect at error), so a log level that leaves out 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from dataclasses import field
 from typing import Final, Protocol
@@ -208,15 +207,16 @@ class RequestNotes:
 _NOTES: ContextVar[RequestNotes | None] = ContextVar("meshnode_request_notes", default=None)
 
 
-@contextmanager
-def taking_notes() -> Iterator[RequestNotes]:
+class taking_notes:  # noqa: N801 - as `logs.bound`
     """Take notes of the request that is served inside, in tasks begun there too."""
-    notes = RequestNotes()
-    token = _NOTES.set(notes)
-    try:
-        yield notes
-    finally:
-        _NOTES.reset(token)
+
+    def __enter__(self) -> RequestNotes:
+        notes = RequestNotes()
+        self._token = _NOTES.set(notes)
+        return notes
+
+    def __exit__(self, *_: object) -> None:
+        _NOTES.reset(self._token)
 
 
 def notes_here() -> RequestNotes:

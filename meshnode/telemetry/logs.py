@@ -13,8 +13,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from contextvars import ContextVar, Token
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -100,17 +99,20 @@ def logger(name: str) -> EventLogger:
     return EventLogger(logging.getLogger(name))
 
 
-@contextmanager
-def bound(**names: str) -> Iterator[None]:
+class bound:  # noqa: N801 - used as a function is; a generator would cost each request twice as much
     """Put `request_id`, `node`, `repository` or `round` on every line logged inside, tasks begun there included."""
-    tokens: list[tuple[ContextVar[str], Token[str]]] = [
-        (CONTEXT[name], CONTEXT[name].set(value)) for name, value in names.items()
-    ]
-    try:
-        yield
-    finally:
-        for variable, token in reversed(tokens):
-            variable.reset(token)
+
+    def __init__(self, **names: str) -> None:
+        self._names = names
+        self._tokens: list[Token[str]] = []
+
+    def __enter__(self) -> None:
+        for name, value in self._names.items():
+            self._tokens.append(CONTEXT[name].set(value))
+
+    def __exit__(self, *_: object) -> None:
+        for token in self._tokens:
+            token.var.reset(token)
 
 
 def bind(**names: str) -> None:

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from functools import lru_cache
+from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import cache, lru_cache
 from typing import Any, Final
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, generate_latest
@@ -65,6 +65,7 @@ class Metrics:
         self._now_s = now_s
         self._methods: set[str] = set()
         self._updates: list[Callable[[], None]] = []
+        self._inside = cache(_InFlight)
         registry = self.registry
         self.health = HealthMetrics(registry)
         Gauge(
@@ -202,15 +203,9 @@ class Metrics:
         _series(self._requests, server, name, status).inc()
         _series(self._request_seconds, server, name).observe(duration_s)
 
-    @contextmanager
-    def request_in_flight(self, server: str) -> Iterator[None]:
+    def request_in_flight(self, server: str) -> AbstractContextManager[None]:
         """A request is being served inside."""
-        gauge = _series(self._in_flight, server)
-        gauge.inc()
-        try:
-            yield
-        finally:
-            gauge.dec()
+        return self._inside(self._in_flight, server)
 
     def count_bytes(self, *, server: str, received: int = 0, sent: int = 0) -> None:
         """Bytes of bodies or messages went in or out."""
@@ -275,15 +270,9 @@ class Metrics:
             gauge.dec()
             self._repair_seconds.labels(phase).observe(self._now_s() - started_s)
 
-    @contextmanager
-    def pack_in_flight(self, service: str) -> Iterator[None]:
+    def pack_in_flight(self, service: str) -> AbstractContextManager[None]:
         """An "upload-pack" or "receive-pack" is running inside."""
-        gauge = _series(self._packs, service)
-        gauge.inc()
-        try:
-            yield
-        finally:
-            gauge.dec()
+        return self._inside(self._packs, service)
 
     def set_queue_length(self, queue: str, length: int) -> None:
         """This many are waiting in `queue` now."""
@@ -353,6 +342,20 @@ class Metrics:
             return "other"
         self._methods.add(method)
         return method
+
+
+class _InFlight:
+    """Counts who is inside; a gauge asks for the number when it is shown."""
+
+    def __init__(self, gauge: Gauge, label: str) -> None:
+        self._inside = 0
+        gauge.labels(label).set_function(lambda: self._inside)
+
+    def __enter__(self) -> None:
+        self._inside += 1
+
+    def __exit__(self, *_: object) -> None:
+        self._inside -= 1
 
 
 @lru_cache(4_096)

@@ -55,15 +55,15 @@ class QueuedSemaphore:
         """Requests in the line."""
         return len(self._line)
 
-    def take_if_free(self) -> bool:
-        """Take a place where that needs no wait; whether it did."""
-        is_free = not self._line and self._taken < self._places()
-        self._taken += is_free
-        return is_free
+    @property
+    def is_free(self) -> bool:
+        """Whether a place can be taken without a wait."""
+        return not self._line and self._taken < self._places()
 
     async def acquire(self) -> None:
         """Take a place, or wait in the line for one. Raises Overloaded where the line is full."""
-        if self.take_if_free():
+        if self.is_free:
+            self._taken += 1
             return
         if len(self._line) >= self._queue_max():
             raise self.overloaded("too many requests wait")

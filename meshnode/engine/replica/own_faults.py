@@ -9,8 +9,6 @@ of the request's own fault.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from typing import Final
 
 from meshnode.base.errors import Corrupt, InvalidRequest, NotFound
@@ -36,16 +34,20 @@ async def check_files(replicas: Replicas, key: ReplicaKey) -> None:
         place = None if parent is None else ReplicaKey(key.home, parse_repository_id(parent))
 
 
-@asynccontextmanager
-async def own_faults_first(replicas: Replicas, key: ReplicaKey) -> AsyncIterator[None]:
+class own_faults_first:  # noqa: N801 - used as a function is, for each push
     """Let a refusal of what is inside stand only where the replica's files are all there, and have the replica looked at where
     they cannot be read. Raises Corrupt.
     """
-    try:
-        yield
-    except Corrupt as damage:
-        replicas.on_doubt(key, str(damage))
-        raise
-    except (InvalidRequest, NotFound):
-        await check_files(replicas, key)
-        raise
+
+    def __init__(self, replicas: Replicas, key: ReplicaKey) -> None:
+        self._replicas = replicas
+        self._key = key
+
+    async def __aenter__(self) -> None:
+        return
+
+    async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if isinstance(error, Corrupt):
+            self._replicas.on_doubt(self._key, str(error))
+        elif isinstance(error, (InvalidRequest, NotFound)):
+            await check_files(self._replicas, self._key)

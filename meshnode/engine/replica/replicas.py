@@ -205,20 +205,21 @@ class Replicas:
 
     async def _apply(self, round_: Round) -> ReplicaState:
         """Let a published round take effect; where that cannot be done now, it is known, and tried again by the repairer."""
+        key = round_.key
         try:
             state = await self.disk.store.apply(round_)
         except (Corrupt, InvariantViolated):
             raise
         except MeshError as error:
-            self.activity.note_trouble(round_.key, Trouble.BLOCKED, error.message)
-            self._on_repair(round_.key, error.message)
+            self.activity.note_trouble(key, Trouble.BLOCKED, error.message)
+            self._on_repair(key, error.message)
             raise
-        self.arrivals.note(round_.key)
-        self.activity.end_trouble(round_.key, Trouble.BLOCKED)
+        self.arrivals.note(key)
+        self.activity.end_trouble(key, Trouble.BLOCKED)
         if round_.has_pack:
-            self.note_pack(round_.key, False)
+            self.note_pack(key, False)
         elif round_.kind is WriteKind.UPDATE:
-            self._on_edits(round_.key)
+            self._on_edits(key)
         return state
 
     async def lacks(self, round_: Round, refs: Mapping[RefName, RefValue]) -> bool:

@@ -27,6 +27,7 @@ from meshnode.base.errors import (
 )
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.waits import ends_within
 from meshnode.core.record import Record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
@@ -72,11 +73,19 @@ class Settling:
         if state is not None and not state.prepared and state.round_id == record.round_id:
             return state
         time_ms += 0 if state is None else sum(waiting.extra_ms for waiting in state.prepared)
-        try:
-            async with asyncio.timeout(time_ms / 1_000):
-                return await self._settled(key, record)
-        except TimeoutError as error:
-            raise DeadlineExceeded("published writes are not applied in time", time_ms=time_ms) from error
+        now_s = asyncio.get_running_loop().time
+        due_s = now_s() + time_ms / 1_000
+        while True:
+            task = self._running.get(key)
+            is_for_this = task is None or task.done()
+            if task is None or task.done():
+                task = self._running[key] = self.supervisor.spawn("replica-settle", self._timed(key, record))
+                task.add_done_callback(lambda ended: self._end(key, ended))
+            if not await ends_within(task, due_s - now_s()):
+                raise DeadlineExceeded("published writes are not applied in time", time_ms=time_ms)
+            state = task.result()
+            if is_for_this or state is None or state.generation >= record.generation:
+                return state
 
     async def in_time(self, key: ReplicaKey, record: Record) -> ReplicaState | None:
         """`within` for whoever may turn to another replica instead. Raises ReplicaBehind, Corrupt."""
@@ -99,18 +108,6 @@ class Settling:
     def wait_ms(self) -> int:
         """How long a read or write waits just now."""
         return round(min(max(WAIT_FACTOR * self._usual_ms, WAIT_MIN_MS), WAIT_MAX_MS))
-
-    async def _settled(self, key: ReplicaKey, record: Record) -> ReplicaState | None:
-        while True:
-            task = self._running.get(key)
-            is_for_this = task is None or task.done()
-            if task is None or task.done():
-                task = self._running[key] = self.supervisor.spawn("replica-settle", self._timed(key, record))
-                task.add_done_callback(lambda ended: self._end(key, ended))
-            await asyncio.wait({task})
-            state = task.result()
-            if is_for_this or state is None or state.generation >= record.generation:
-                return state
 
     async def _timed(self, key: ReplicaKey, record: Record) -> ReplicaState | None:
         """Settle, and learn from how long that took, unless something was in the way: that says nothing of other replicas."""

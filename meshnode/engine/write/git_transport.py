@@ -24,7 +24,9 @@ from meshnode.base.errors import (
     RepositoryNotFound,
 )
 from meshnode.base.ids import Generation, NodeId
+from meshnode.base.iterators import once
 from meshnode.base.quick_dataclass import replace
+from meshnode.base.waits import ends_within
 from meshnode.core.record import Record
 from meshnode.core.request_marks import request_mark_key
 from meshnode.core.round import WriteKind
@@ -89,7 +91,7 @@ class GitTransport:
                 request.name
             )  # git shows why this is refused, not why the push itself is
             advertisement = self.push_protocol.advertise(None, DEFAULT_FORMAT)
-            return TransportReply(generation=Generation(0), body=_once(advertisement), node=self.site.own)
+            return TransportReply(generation=Generation(0), body=once(advertisement), node=self.site.own)
         if service is GitService.RECEIVE_PACK:
             request = replace(request, consistency=Consistency())
         errors = _Errors()
@@ -110,7 +112,7 @@ class GitTransport:
             advertisement = await in_background(len(view.snapshot.refs), advertise)
             return TransportReply(
                 generation=view.generation,
-                body=_once(advertisement),
+                body=once(advertisement),
                 node=self.site.own,
                 repository=view.key.repository,
             )
@@ -202,7 +204,7 @@ class GitTransport:
             outcome = PushOutcome()
             return TransportReply(
                 generation=Generation(0) if record is None else record.generation,
-                body=self._push(request, record, _once(small) if request.is_small else body, outcome),
+                body=self._push(request, record, once(small) if request.is_small else body, outcome),
                 node=self.site.own,
                 repository=None if record is None else record.repository,
                 outcome=outcome,
@@ -224,27 +226,25 @@ class GitTransport:
         """Have another node lead a small push. One that goes away with it, or takes long, leaves a reply all the same: it says
         where the repository stood before, by which the next leader knows the push again (`PushAttempts`).
         """
-        reply = TransportReply(
-            generation=Generation(0) if known is None else known.generation,
-            body=_once(b""),
-            node=node,
-            repository=None if known is None else known.repository,
-        )
+
+        def reply(body: AsyncIterator[bytes], outcome: PushOutcome) -> TransportReply:
+            generation, repository = (Generation(0), None) if known is None else (known.generation, known.repository)
+            return TransportReply(generation=generation, body=body, node=node, repository=repository, outcome=outcome)
+
         work = self.remote.receive_small_pack(node, replace(request, is_forwarded=True), data)
         asked = self.site.supervisor.spawn("push-handed-over", work)
         if known is not None:
             self._early.note(known)
         try:
-            await asyncio.wait({asked}, timeout=KEEP_ALIVE_S)
-            if asked.done():
+            if await ends_within(asked, KEEP_ALIVE_S):
                 return asked.result()
-            late = SlowLeader(asked, self.push_protocol, await self.push_protocol.skim(_once(data)))
+            late = SlowLeader(asked, self.push_protocol, await self.push_protocol.skim(once(data)))
         except OutcomeUnknown as error:
-            return replace(reply, body=_broken_off(error))
+            return reply(_broken_off(error), PushOutcome())
         except BaseException:
             await leave(asked)
             raise
-        return replace(reply, body=late, outcome=late.outcome)
+        return reply(late, late.outcome)
 
     # ------------------------------------------------------------ pushes led by this node
 
@@ -293,10 +293,7 @@ class GitTransport:
         run = await self._prepare(request, record, push, since)
         task = self.site.supervisor.spawn("push", run.run())
         try:
-            while True:
-                await asyncio.wait({task}, timeout=KEEP_ALIVE_S)
-                if task.done():
-                    break
+            while not await ends_within(task, KEEP_ALIVE_S):
                 keep_alive = self.push_protocol.format_progress(push, "")
                 if keep_alive:
                     yield keep_alive
@@ -313,10 +310,11 @@ class GitTransport:
         self, request: TransportRequest, record: Record | None, push: Push, since: Generation
     ) -> PushRun:
         """The push to what is there, or the one that creates it."""
-        mark = request_mark_key(WriteKind.CREATE, (request.name,), request_key=request.request_key, actor=request.actor)
-        if record is None:
-            record = await self._find_created(request, mark)
         is_again = request.since is not None
+        if record is None:
+            key, names = request.request_key, (request.name,)
+            mark = request_mark_key(WriteKind.CREATE, names, request_key=key, actor=request.actor)
+            record = await self._find_created(request, mark)
         if record is None:
             return FirstPush(
                 writes=self.writes,
@@ -372,10 +370,6 @@ class _Errors:
 
     def __init__(self) -> None:
         self.last: MeshError = ReadOnly("no node can answer now; try again")
-
-
-async def _once(data: bytes) -> AsyncIterator[bytes]:
-    yield data
 
 
 async def _broken_off(error: MeshError) -> AsyncIterator[bytes]:

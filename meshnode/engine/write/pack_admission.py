@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Final
 
 from meshnode.base.ids import RepositoryName
@@ -91,13 +91,15 @@ class PackAdmission:
             if semaphore.is_unused and self._repositories.get(name) is semaphore:
                 del self._repositories[name]
 
-    @asynccontextmanager
-    async def small_place(self) -> AsyncIterator[None]:
+    def small_place(self) -> AbstractAsyncContextManager[None]:
         """Hold a place for a small push. Raises Overloaded as `place`."""
-        held = [self._small] if self._small.take_if_free() else []
+        return self._small if self._small.is_free else self._small_place_later()
+
+    @asynccontextmanager
+    async def _small_place_later(self) -> AsyncIterator[None]:
+        held: list[QueuedSemaphore] = []
         try:
-            if not held:
-                await self._take(held, self._small)
+            await self._take(held, self._small)
             yield
         finally:
             for taken in held:

@@ -9,10 +9,9 @@ Source: fsync(2), rename(2).
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import os
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextvars import copy_context
 from functools import partial
 from itertools import islice
@@ -44,13 +43,15 @@ def disk_full() -> Overloaded:
     return Overloaded(NO_SPACE, retry_after_ms=RETRY_FULL_MS)
 
 
-@contextlib.contextmanager
-def disk_errors() -> Iterator[None]:
+class disk_errors:  # noqa: N801 - used as a function is, six times for a write
     """Turn the system's errors into this project's: full, damaged, anything else."""
-    try:
-        yield
-    except OSError as error:
-        raise _translated(error) from error
+
+    def __enter__(self) -> None:
+        return
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if isinstance(error, OSError):
+            raise _translated(error) from error
 
 
 def _translated(error: OSError) -> MeshError:

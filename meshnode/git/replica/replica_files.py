@@ -12,7 +12,7 @@ import logging
 import os
 import weakref
 from collections.abc import AsyncIterator, Callable, Collection, Container
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
 from itertools import islice
 from pathlib import Path
@@ -108,7 +108,10 @@ class ReplicaFiles:
 
     def lock(self, of: ReplicaKey | PartitionId) -> asyncio.Lock:
         """The lock of a replica's files, or of a partition's alternates. In this order: a fork's, a parent's, the partition's."""
-        return self._locks.setdefault(of, asyncio.Lock())
+        lock = self._locks.get(of)
+        if lock is None:
+            lock = self._locks[of] = asyncio.Lock()
+        return lock
 
     def new_quarantine(self, key: ReplicaKey, round_id: RoundId) -> tuple[Path, Path | None]:
         """A new place for a round's objects, and the place that it replaces: a stream may come twice."""
@@ -235,19 +238,19 @@ class ReplicaFiles:
         return await on_disk(self.layout.has_dependents, key, self._alone[1])
 
     @asynccontextmanager
-    async def changing(self, key: ReplicaKey, *, is_step: bool = False) -> AsyncIterator[None]:
+    async def changing(self, key: ReplicaKey) -> AsyncIterator[None]:
+        """`stepping`, which begins with `begin_change`."""
+        async with self.stepping(key):
+            if not self.last_run.is_marked(key) or self.redo.holds(key):
+                await on_disk(self.begin_change, key)
+            yield
+
+    def stepping(self, key: ReplicaKey) -> AbstractAsyncContextManager[None]:
         """Hold the replica's lock; where the change inside fails, forget what memory says of it.
 
-        It begins with `begin_change`; with `is_step` that is left to `RoundSteps`, in its own thread.
+        `begin_change` is left to `RoundSteps`, in its own thread.
         """
-        async with self.lock(key):
-            try:
-                if not is_step and (not self.last_run.is_marked(key) or self.redo.holds(key)):
-                    await on_disk(self.begin_change, key)
-                yield
-            except BaseException:
-                self.forget(key)
-                raise
+        return _Stepping(self, key)
 
     @asynccontextmanager
     async def at_upkeep(self, key: ReplicaKey) -> AsyncIterator[None]:
@@ -392,6 +395,23 @@ class ReplicaFiles:
                 durable.rename(layout.incoming, layout.place_in_trash(layout.incoming))
                 durable.make_directory(layout.incoming)
             self.redo.recover()
+
+
+class _Stepping:
+    """One turn at `ReplicaFiles.stepping`."""
+
+    def __init__(self, replicas: ReplicaFiles, key: ReplicaKey) -> None:
+        self._replicas = replicas
+        self._key = key
+        self._lock = replicas.lock(key)
+
+    async def __aenter__(self) -> None:
+        await self._lock.acquire()
+
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        if kind is not None:
+            self._replicas.forget(self._key)
+        self._lock.release()
 
 
 def _let_go(commands: GitCommands, lock: int) -> None:

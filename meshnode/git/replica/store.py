@@ -6,7 +6,7 @@ What a round does to the files is in `round_steps.py` and `small_steps.py`, what
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Container, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -222,42 +222,46 @@ class GitReplicaStore:
             return await on_disk(remove_left_locks, self._layout.repository(key), self._layout.node_lock)
 
     async def _prepare(self, round_: Round) -> None:
-        async with AsyncExitStack() as held:
-            await held.enter_async_context(self._replicas.changing(round_.key, is_step=True))
-            state = await self._replicas.load_locked(round_.key, is_step=True)
+        key = round_.key
+        async with self._replicas.stepping(key):
+            state = await self._replicas.load_locked(key, is_step=True)
             if state is not None and (find_prepared(state, round_) or state.round_id == round_.round_id):
-                await drop_quarantine(self._replicas, round_.key, round_.round_id)
-                return
-            inheritance = (
-                await held.enter_async_context(inheriting(self._replicas, round_)) if round_.inherited else None
-            )
-            parent = None
-            if (parent_key := round_.parent_key) is not None:
-                parent = await self._replicas.load(parent_key)
-                await held.enter_async_context(self._replicas.lock(round_.home))
-                if not self._layout.is_replica(parent_key):  # deleted while its state was read
-                    parent = None
-            check_preparable(state, parent, round_)
-            try:
-                await self._keep(round_, inheritance, is_first=state is None)
-            except MeshError:
-                await drop_quarantine(self._replicas, round_.key, round_.round_id)
-                raise
-            self._replicas.end_quarantine(round_.key, round_.round_id)
-            before = state or state_at_creation(round_)
-            self._replicas.remember(replace(before, prepared=in_journal_order((*before.prepared, round_))))
+                await drop_quarantine(self._replicas, key, round_.round_id)
+            elif (parent_key := round_.parent_key) is None:
+                await self._keep(round_, state)
+            else:
+                async with inheriting(self._replicas, round_) if round_.inherited else nullcontext() as inheritance:
+                    parent = await self._replicas.load(parent_key)
+                    async with self._replicas.lock(round_.home):
+                        is_there = self._layout.is_replica(parent_key)  # else deleted while its state was read
+                        await self._keep(round_, state, parent if is_there else None, inheritance)
 
-    async def _keep(self, round_: Round, inheritance: Inheritance | None, *, is_first: bool) -> None:
-        if await self._small.prepare(round_, is_first=is_first):
-            return
-        if is_first:
-            await on_disk(self._steps.create, round_, inheritance)
-        else:
-            await on_disk(self._steps.journal, round_, self._layout.journal(round_.key), inheritance)
+    async def _keep(
+        self,
+        round_: Round,
+        state: ReplicaState | None,
+        parent: ReplicaState | None = None,
+        inheritance: Inheritance | None = None,
+    ) -> None:
+        check_preparable(state, parent, round_)
+        key = round_.key
+        try:
+            if await self._small.prepare(round_, is_first=state is None):
+                pass
+            elif state is None:
+                await on_disk(self._steps.create, round_, inheritance)
+            else:
+                await on_disk(self._steps.journal, round_, self._layout.journal(key), inheritance)
+        except MeshError:
+            await drop_quarantine(self._replicas, key, round_.round_id)
+            raise
+        self._replicas.end_quarantine(key, round_.round_id)
+        before = state or state_at_creation(round_)
+        self._replicas.remember(replace(before, prepared=in_journal_order((*before.prepared, round_))))
 
     async def _apply(self, round_: Round, *, is_published: bool) -> ReplicaState:
         key = round_.key
-        async with self._replicas.changing(key, is_step=round_.kind is not WriteKind.DELETE):
+        async with (self._replicas.changing if round_.kind is WriteKind.DELETE else self._replicas.stepping)(key):
             state = await self._replicas.load_locked(key, is_step=True)
             if state is None:
                 if round_.kind is WriteKind.DELETE and is_published:
@@ -269,10 +273,10 @@ class GitReplicaStore:
             await in_background(len(round_.edits), check_applicable, state, round_, is_published=is_published)
             if round_.kind is WriteKind.DELETE:
                 return await self._delete(state, round_)
-            git_dir = self._layout.repository(key)
             journalled = next(one for one in state.prepared if one.round_id == round_.round_id)
             is_settled = await self._small.publish(journalled) or await on_disk(self._steps.publish, journalled)
             if not is_settled:
+                git_dir = self._layout.repository(key)
                 edits = await write_edits(self._replicas.commands, git_dir, round_.object_format, round_.edits)
                 self._step(APPLY_REFS)
                 await on_disk(self._steps.settle, key, journalled, edits)
@@ -286,14 +290,15 @@ class GitReplicaStore:
         if round_.inherited:
             self._replicas.share_snapshot(round_)
             return
-        snapshot = self._replicas.snapshots.get(round_.key)
+        key, edits = round_.key, round_.edits
+        snapshot = self._replicas.snapshots.peek(key)
         if snapshot is None or snapshot.generation != round_.base_generation:
             return
-        edits = round_.edits
-        new = await in_background(len(edits), _possible_tags, edits)
-        peeled = await peel(self._replicas.commands, self._layout.repository(round_.key), new, is_missing_fine=True)
+        peeled = await in_background(len(edits), _possible_tags, edits)
+        if peeled:
+            peeled = await peel(self._replicas.commands, self._layout.repository(key), peeled, is_missing_fine=True)
         after = await in_background(len(edits), snapshot_after, snapshot, round_.generation, edits, peeled)
-        self._replicas.snapshots.put(round_.key, after)
+        self._replicas.snapshots.put(key, after)
 
     async def _delete(self, state: ReplicaState, round_: Round) -> ReplicaState:
         key = round_.key

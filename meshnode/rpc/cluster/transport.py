@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import Final
 
 from meshnode.base.errors import InvalidRequest, MeshError
-from meshnode.base.iterators import closing
+from meshnode.base.iterators import closing, once
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.ports import Transport, TransportReply, TransportRequest
 from meshnode.rpc.pipeline.call import Answer, Call, first_message, request_id_of
@@ -95,7 +95,7 @@ class TransportServicer:
         with bound(request_id=request_id_of({REQUEST_ID_KEY: pack.request_id}, call.request_id)):
             try:
                 request = request_of(pack.header, caller=call.actor, is_from_node=call.is_from_node)
-                reply = await self._transport.receive_pack(request, _once(pack.data))
+                reply = await self._transport.receive_pack(request, once(pack.data))
                 report.position.CopyFrom(position_message(reply.generation, reply.node, reply.repository))
                 async with closing(reply.body) as body:
                     async for data in body:
@@ -134,10 +134,6 @@ async def _body(first: transport_pb2.TransportChunk, chunks: Chunks) -> AsyncIte
         if chunk.HasField("header"):
             raise InvalidRequest("only the first message has a header")
         yield chunk.data
-
-
-async def _once(data: bytes) -> AsyncIterator[bytes]:
-    yield data
 
 
 async def _answers(reply: TransportReply, call: Call) -> AsyncIterator[Answer]:
