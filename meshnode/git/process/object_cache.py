@@ -108,8 +108,23 @@ class ObjectCache:
         if name != info.oid and _FOR_EVER.match(name):
             self._put(source, name, info)
         self._put(source, info.oid, info)
-        if data is not None and len(data) <= (TREE_BYTES_MAX if info.kind is ObjectKind.TREE else OBJECT_BYTES_MAX):
+        if data is not None and _is_short(info, data):
             self._put_data(source, info.oid, data)
+
+    def keep_all(self, source: Source, objects: Sequence[RawObject]) -> None:
+        """`keep` for a few objects by their ids."""
+        if source[1] is None:
+            return
+        self._age()
+        infos, contents = self._known(source)
+        new: dict[str, bytes] = {
+            info.oid: data for info, data in objects if info.oid not in contents and _is_short(info, data)
+        }
+        names: dict[str, ObjectInfo] = {info.oid: info for info, _ in objects if info.oid not in infos}
+        infos.update(names)
+        contents.update(new)
+        size = ENTRY_BYTES * len(names) + sum(map(len, names)) + sum(map(len, new.values()))
+        self._grow(size, len(names) + len(new))
 
     def _put(self, source: Source, name: str, info: ObjectInfo) -> None:
         infos = self._known(source).infos
@@ -129,9 +144,9 @@ class ObjectCache:
             known = self._young[source] = _Known({}, {})
         return known
 
-    def _grow(self, size: int) -> None:
+    def _grow(self, size: int, entries: int = 1) -> None:
         self._young_bytes += size
-        for _ in range(_TAKEN_DOWN):
+        for _ in range(_TAKEN_DOWN * entries if self._gone else 0):
             if self._gone:
                 if self._gone[-1]:
                     self._gone[-1].popitem()
@@ -143,6 +158,10 @@ class ObjectCache:
         if self._young_bytes > self._generation_bytes_max:
             self._gone += [part for known in self._old.values() for part in known]
             self._young, self._old, self._young_bytes = {}, self._young, 0
+
+
+def _is_short(info: ObjectInfo, data: bytes) -> bool:
+    return len(data) <= (TREE_BYTES_MAX if info.kind is ObjectKind.TREE else OBJECT_BYTES_MAX)
 
 
 class _Known(NamedTuple):

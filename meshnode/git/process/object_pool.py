@@ -162,9 +162,7 @@ class ObjectPool:
 
     def keep(self, key: ReplicaKey, objects: Sequence[RawObject]) -> None:
         """Keep objects without reading them."""
-        source = key, self._birth(key)
-        for info, data in objects:
-            self._cache.keep(source, info.oid, info, data)
+        self._cache.keep_all((key, self._birth(key)), objects)
 
     def memory(self, key: ReplicaKey) -> Callable[[ObjectId], RawObject | None]:
         """What finds objects whose content is in memory."""

@@ -24,7 +24,7 @@ from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
 from meshnode.git.replica.connectivity import NewPack
-from meshnode.git.replica.object_checks import READ_BY_GIT, is_plain_file
+from meshnode.git.replica.object_checks import READ_BY_GIT, is_plain_file, split_tree
 from meshnode.git.replica.packs import open_pack, pack_names
 from meshnode.ports import ObjectKind, Objects, RawObject
 
@@ -38,8 +38,6 @@ LEVEL_BYTES_MAX: Final = 128 << 10
 
 _COMMIT: Final = re.compile(rb"tree ([0-9a-f]+)\n((?:parent [0-9a-f]+\n)*)")
 _TAG: Final = re.compile(rb"object ([0-9a-f]+)\n")
-_ENTRY: Final = {size: re.compile(rb"([0-7]+ [^\0]+\0.{%d})|.+" % size, re.DOTALL) for size in (20, 32)}
-"""Mode, name and id as they stand in a tree; what is no entry takes all the rest with it."""
 _TREE: Final = b"40000"
 _GITLINK: Final = b"160000"
 
@@ -80,7 +78,9 @@ class Brought:
 
     kinds: Mapping[ObjectId, str]
     contents: Mapping[ObjectId, bytes]
-    """Contents of all objects of the pack; blobs may be left out."""
+    """Contents of the pack's commits and tags, and of blobs where git has not looked at them."""
+    trees: Mapping[ObjectId, Sequence[bytes]]
+    """As `split_tree` gives them."""
     hash_bytes: int
     is_checked: bool
     """Whether git has looked at what the objects say, files that it reads itself included."""
@@ -100,7 +100,8 @@ def _read(pack: NewPack) -> Brought | None:
             if kind != "blob":
                 contents[oid] = opened.read(oid, bytes_max=room)
                 room -= len(contents[oid])
-    return Brought(kinds, contents, pack.hash_bytes, is_checked=True)
+    trees = {oid: split_tree(contents[oid], pack.hash_bytes) for oid, kind in kinds.items() if kind == "tree"}
+    return Brought(kinds, contents, trees, pack.hash_bytes, is_checked=True)
 
 
 @dataclass(slots=True)
@@ -159,7 +160,7 @@ class _Links:
         """Whether the tips lead to all commits and trees of the pack. One that nobody looked at could be named later on, and
         would have come in unchecked.
         """
-        return all(kind == "blob" or oid in self._seen for oid, kind in self.brought.kinds.items())
+        return self._seen.issuperset([oid for oid, kind in self.brought.kinds.items() if kind != "blob"])
 
     async def meet(self, read: Read) -> bool:
         """Go down the new trees beside the parents' until all is found; False where something is not."""
@@ -176,7 +177,7 @@ class _Links:
             elif root not in beside:
                 return False
         while level:
-            wanted = list(dict.fromkeys(oid for pair in level for oid in pair.beside))
+            wanted = list({oid: None for pair in level for oid in pair.beside})
             known = dict(zip(wanted, await self._trees(read, wanted), strict=True))
             below: dict[ObjectId, _Pair] = {}
             for pair in level:
@@ -187,11 +188,11 @@ class _Links:
 
     def _look_into(self, pair: _Pair, beside: Sequence[set[bytes]], below: dict[ObjectId, _Pair]) -> bool:
         """Look at the entries of a tree that are new, or name what the pack brings; `below` gains the directories among the latter."""
-        if self.brought.kinds[pair.tree] != "tree":
+        rows = self.brought.trees.get(pair.tree)
+        if rows is None or (rows and not rows[-1]):
             return False
         length, brought = self.brought.hash_bytes, self._brought_ids
         before = beside[0] if len(beside) == 1 else set[bytes]().union(*beside)
-        rows = self._rows(self.brought.contents[pair.tree])
         directories: dict[bytes, _Pair] = {}
         for row in [row for row in rows if row not in before or row[-length:] in brought]:
             mode, _, name = row[: -length - 1].partition(b" ")
@@ -234,16 +235,13 @@ class _Links:
 
     async def _trees(self, read: Read, oids: Sequence[ObjectId]) -> list[set[bytes]]:
         """Entries of trees of the replica; what they name is reached."""
+        length = self.brought.hash_bytes
         found = [
-            set(self._rows(raw.data) if raw is not None and raw.info.kind is ObjectKind.TREE else ())
+            set(split_tree(raw.data, length) if raw is not None and raw.info.kind is ObjectKind.TREE else ())
             for raw in await read(oids, LEVEL_BYTES_MAX)
         ]
+        for rows in found:
+            if b"" in rows:
+                raise Corrupt("malformed tree object")
         self._unlisted += found
         return found
-
-    def _rows(self, data: bytes) -> list[bytes]:
-        """The entries of a tree. Raises Corrupt where it holds anything else."""
-        rows: list[bytes] = _ENTRY[self.brought.hash_bytes].findall(data)
-        if rows and not rows[-1]:
-            raise Corrupt("malformed tree object")
-        return rows

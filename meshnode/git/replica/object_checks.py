@@ -9,6 +9,8 @@ Source: git's fsck.c (`fsck_commit`, `fsck_tree`), git-fsck(1) for what each fin
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final
 
 GIT_ATTRIBUTES: Final = b".gitattributes"
@@ -26,11 +28,12 @@ _COMMIT: Final = {
     for size in (40, 64)
 }
 _UNPRINTABLE: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
-_ENTRY: Final = {
-    size: re.compile(rb"(40000|100644|100755|120000|160000) ([^\0/]{1,255})\0(.{%d})|.+" % size, re.DOTALL)
-    for size in (20, 32)
-}
+_ENTRY: Final = {size: re.compile(rb"([0-7]+ [^\0]+\0.{%d})|.+" % size, re.DOTALL) for size in (20, 32)}
 """What is no entry takes all the rest with it: a search would go through that again for each beginning that it finds."""
+_NAME: Final = re.compile(rb"(40000|100644|100755|120000|160000) ([^\0/]{1,255})\0|.+", re.DOTALL)
+_LISTINGS_KEPT: Final = 512
+_LISTING_BYTES_MAX: Final = 8 << 10
+"""Modes and names of a tree that are remembered as plain or not: most commits change only ids."""
 _ODD_BEGINNING: Final = re.compile(
     rb"\0\.(?:"
     rb"\.?\0"  # the directory itself and the one above
@@ -41,7 +44,8 @@ _ODD_LETTERS: Final = re.compile(
     rb"~[0-9]"  # short names of Windows
     rb"|\xe2\x80[\x8c-\x8f\xaa-\xae]|\xe2\x81[\xaa-\xaf]|\xef\xbb\xbf"  # letters that macOS does not count
 )
-_NOTHING: Final = {20: bytes(20), 32: bytes(32)}
+_NOTHING: Final = {size: bytes(1 + size) for size in (20, 32)}
+"""The end of a name, and the id of no object."""
 _TREE: Final = b"40000"
 _FILES: Final = {b"100644", b"100755"}
 
@@ -58,20 +62,36 @@ def is_plain_commit(content: bytes, hash_bytes: int) -> bool:
     return True
 
 
-def is_plain_tree(content: bytes, hash_bytes: int) -> bool:
-    """Whether a tree is sorted, has each name once, and none that git or a file system reads otherwise."""
-    rows = _ENTRY[hash_bytes].findall(content)
-    if not rows:
+def split_tree(content: bytes, hash_bytes: int) -> list[bytes]:
+    """The entries of a tree: mode, name and id as they stand there. The last one is empty where it holds anything else."""
+    entries: list[bytes] = _ENTRY[hash_bytes].findall(content)
+    return entries
+
+
+def is_plain_tree(entries: Sequence[bytes], hash_bytes: int) -> bool:
+    """Whether a tree, as `split_tree` gives it, is sorted, has each name once, and none that git or a file system reads otherwise."""
+    if not entries:
         return True
-    modes, names, oids = zip(*rows, strict=True)
+    if not entries[-1] or _NOTHING[hash_bytes] in b"".join(entries):
+        return False
+    listing = b"".join([entry[:-hash_bytes] for entry in entries])
+    return (_recall_listing if len(listing) <= _LISTING_BYTES_MAX else _is_plain_listing)(listing)
+
+
+def _is_plain_listing(listing: bytes) -> bool:
+    rows = _NAME.findall(listing)
+    modes, names = zip(*rows, strict=True)
     mode_of = dict(zip(names, modes, strict=True))
-    if not modes[-1] or len(mode_of) != len(rows) or _NOTHING[hash_bytes] in oids:
+    if not modes[-1] or len(mode_of) != len(rows):
         return False
     text = b"\0%s\0" % b"\0".join(names)
     if _ODD_BEGINNING.search(text) or _ODD_SIGN.search(text) or _ODD_LETTERS.search(text):
         return False
-    keys = [name + b"/" if mode == _TREE else name for mode, name, _ in rows]
+    keys = [name + b"/" if mode == _TREE else name for mode, name in rows]
     return keys == sorted(keys) and _FILES.issuperset(map(mode_of.get, mode_of.keys() & READ_BY_GIT))
+
+
+_recall_listing: Final = lru_cache(_LISTINGS_KEPT)(_is_plain_listing)
 
 
 def is_plain_file(name: bytes, content: bytes) -> bool:

@@ -110,7 +110,7 @@ class GitPackStore:
         state = await self._replicas.load_state(key)
         if self._objects is None or state is None:
             return None
-        around = ReplicaSurroundings(key, self._replicas, self._objects)
+        around = ReplicaSurroundings(key, self._replicas, self._objects, self._objects.memory(key))
         if not data or data == empty_pack(state.object_format):
             return await NamedTips.read(around, tips, commits)
         push = await GitSmallPush.read(around, data, state.object_format, tips, commits)
@@ -135,9 +135,7 @@ class GitPackStore:
     def note_written(self, key: ReplicaKey, pushes: Sequence[SmallPush]) -> None:
         """Keep commits and trees of small pushes that are published, as if they had been read."""
         if self._objects is not None:
-            for push in pushes:
-                if isinstance(push, GitSmallPush):
-                    self._objects.keep(key, push.links())
+            self._objects.keep(key, [raw for push in pushes if isinstance(push, GitSmallPush) for raw in push.links()])
 
     async def pack_objects(
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]

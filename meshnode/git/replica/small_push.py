@@ -9,7 +9,7 @@ refuse, and no refusal is made here.
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
 from meshnode.base.background import in_background
@@ -19,7 +19,7 @@ from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.git.replica.in_memory_connectivity import Brought, find_footing_of
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tree
+from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tree, split_tree
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, SmallPack, WholeObject
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import ObjectInfo, ObjectKind, Objects, RawObject
@@ -50,6 +50,8 @@ class ReplicaSurroundings:
     key: ReplicaKey
     replicas: ReplicaFiles
     objects: Objects
+    memory: Callable[[ObjectId], RawObject | None]
+    """`Objects.memory`, for as long as the push takes: that an object is there is concluded from references alone."""
 
     async def references(self) -> frozenset[str] | None:
         """The ids that its references hold."""
@@ -57,7 +59,7 @@ class ReplicaSurroundings:
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
         """Some of its objects. Those that the last pushes brought are in memory, and mostly no others are wanted."""
-        found = list(map(self.objects.memory(self.key), oids))
+        found = list(map(self.memory, oids))
         if None not in found and sum([len(raw.data) for raw in found if raw is not None]) <= bytes_max:
             return found
         await self.replicas.load(self.key)
@@ -80,10 +82,12 @@ class NoSurroundings:
 class GitSmallPush:
     """`SmallPush` of a replica on disk. Made by `read`."""
 
-    def __init__(self, around: Surroundings, pack: SmallPack, size_bytes: int, tips: Collection[ObjectId]) -> None:
+    def __init__(
+        self, around: Surroundings, pack: SmallPack, brought: Brought, size_bytes: int, tips: Collection[ObjectId]
+    ) -> None:
         self._around = around
         self._tips = tips
-        self._brought = _brought_by(pack.objects, len(pack.pack_id) // 2)
+        self._brought = brought
         self._footing: frozenset[str] = frozenset()
         self.pack_id: Final = pack.pack_id
         self.size_bytes: Final = size_bytes
@@ -102,11 +106,10 @@ class GitSmallPush:
         pack = await in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
         if pack is None or not await _complete(around, pack):
             return None
-        objects = pack.objects
-        is_plain = _are_plain(objects.values(), HASH_BYTES[object_format])
-        if not is_plain or not objects.keys() >= {*tips} or any(objects[oid].kind != "commit" for oid in commits):
+        brought = _check(pack.objects, HASH_BYTES[object_format])
+        if brought is None or not brought.kinds.keys() >= {*tips} or {*map(brought.kinds.get, commits)} - {"commit"}:
             return None
-        push = cls(around, pack, len(data), tips)
+        push = cls(around, pack, brought, len(data), tips)
         return push if await push._find_footing() else None
 
     async def stands_firm(self) -> bool:
@@ -114,7 +117,7 @@ class GitSmallPush:
         references = await self._around.references()
         if references is None:
             return False
-        return all(oid in references for oid in self._footing) or await self._find_footing()
+        return self._footing <= references or await self._find_footing()
 
     def lead_to(self, descendant: ObjectId) -> set[ObjectId]:
         """The commits that `descendant` leads to, up to the first ones that the push does not bring."""
@@ -193,26 +196,20 @@ async def _complete(around: Surroundings, pack: SmallPack) -> bool:
     return pack.resolve({raw.info.oid: (raw.info.kind.value, raw.data) for raw in found if raw is not None})
 
 
-def _are_plain(objects: Iterable[WholeObject], hash_bytes: int) -> bool:
-    for kind, content, _ in objects:
-        if kind == "commit":
-            is_plain = is_plain_commit(content, hash_bytes)
-        elif kind == "tree":
-            is_plain = is_plain_tree(content, hash_bytes)
-        else:
-            is_plain = kind == "blob"
-        if not is_plain:
-            return False
-    return True
-
-
-def _brought_by(objects: Mapping[ObjectId, WholeObject], hash_bytes: int) -> Brought:
-    return Brought(
-        {oid: one.kind for oid, one in objects.items()},
-        {oid: one.content for oid, one in objects.items()},
-        hash_bytes,
-        is_checked=False,
-    )
+def _check(objects: Mapping[ObjectId, WholeObject], hash_bytes: int) -> Brought | None:
+    """The objects taken apart; None unless all of them are plain."""
+    kinds: dict[ObjectId, str] = {}
+    contents: dict[ObjectId, bytes] = {}
+    trees: dict[ObjectId, list[bytes]] = {}
+    for oid, (kind, content, _) in objects.items():
+        kinds[oid], contents[oid] = kind, content
+        if kind == "tree":
+            entries = trees[oid] = split_tree(content, hash_bytes)
+            if not is_plain_tree(entries, hash_bytes):
+                return None
+        elif kind != "blob" and not (kind == "commit" and is_plain_commit(content, hash_bytes)):
+            return None
+    return Brought(kinds, contents, trees, hash_bytes, is_checked=False)
 
 
 def held_of(objects: Iterable[GitSmallPush]) -> dict[ObjectId, bytes]:

@@ -19,7 +19,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import ObjectId
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.object_checks import is_plain_tree
+from meshnode.git.replica.object_checks import is_plain_tree, split_tree
 from meshnode.git.replica.pack_parser import OBJECTS_MAX, SmallPack, WholeObject, format_entry, object_id
 from meshnode.git.replica.pack_writer import write_pack
 
@@ -89,7 +89,9 @@ def _links(one: WholeObject, hash_bytes: int) -> list[ObjectId]:
     if one.kind == "blob":
         return []
     if one.kind == "tree":
-        if not is_plain_tree(one.content, hash_bytes):  # a search through other bytes may take hours
+        if not is_plain_tree(
+            split_tree(one.content, hash_bytes), hash_bytes
+        ):  # a search through other bytes may take hours
             raise _AskGit
         return [ObjectId(oid.hex()) for mode, oid in _ENTRY[hash_bytes].findall(one.content) if mode != _GITLINK]
     head = _HEAD.match(one.content)

@@ -14,7 +14,7 @@ import pytest
 
 from meshnode.base.errors import Corrupt, InvalidRequest
 from meshnode.base.ids import ObjectId
-from meshnode.git.replica.object_checks import is_plain_commit, is_plain_file, is_plain_tree
+from meshnode.git.replica.object_checks import is_plain_commit, is_plain_file, is_plain_tree, split_tree
 from meshnode.git.replica.pack_parser import (
     CONTENT_BYTES_MAX,
     DELTA_BYTES_MAX,
@@ -33,6 +33,10 @@ OID = b"a" * 40
 TREE = b"tree " + OID + b"\n"
 COMMIT = TREE + b"parent " + OID + b"\nauthor " + WHO + b"\ncommitter " + WHO + b"\n\nWords.\n"
 FILE = b"\1" * 20
+
+
+def is_plain(tree: bytes, hash_bytes: int) -> bool:
+    return is_plain_tree(split_tree(tree, hash_bytes), hash_bytes)
 
 
 def entry(mode: bytes, name: bytes, oid: bytes = FILE) -> bytes:
@@ -119,7 +123,7 @@ def test_what_would_take_for_ever_is_left_to_git_at_once() -> None:
     size = 2 + 2 * DELTA_BYTES_MAX
     header = bytes([7 << 4 | 0x80 | size & 15, size >> 4 & 0x7F | 0x80, size >> 11 & 0x7F])
     assert SmallPack.parse(signed(start + header + bytes(20) + steps), "sha1") is None, "a delta of very many steps"
-    assert not is_plain_tree(b"100644 " * 150_000, 20)
+    assert not is_plain(b"100644 " * 150_000, 20)
     assert not is_plain_commit(TREE + b"author " + b"a" * 1_000_000, 20)
 
 
@@ -160,22 +164,20 @@ def test_plain_commits() -> None:
      [b".git "], [b".gitignore."], [b".GITMODULES"], [b"x" * 300], [b".git::$INDEX_ALLOCATION"], [b"a\nb"]],
 )  # fmt: skip
 def test_odd_names_are_left_to_git(names: list[bytes]) -> None:
-    assert not is_plain_tree(b"".join(entry(b"100644", name) for name in names), 20)
+    assert not is_plain(b"".join(entry(b"100644", name) for name in names), 20)
 
 
 def test_plain_trees() -> None:
     names = [b".gitattributes", b".github", b".gitignore", b"A b", b"a.c", b"a0", "\u00fc".encode()]
-    assert is_plain_tree(b"".join(entry(b"100644", name) for name in names), 20)
-    assert is_plain_tree(entry(b"100644", b"a.c") + entry(b"40000", b"a") + entry(b"100755", b"a0"), 20)
-    assert not is_plain_tree(entry(b"40000", b"a") + entry(b"100644", b"a.c"), 20), (
-        "a directory sorts as if it ended in /"
-    )
-    assert not is_plain_tree(entry(b"100644", b"a") + entry(b"100644", b"a.c") + entry(b"40000", b"a"), 20)
-    assert is_plain_tree(b"", 20)
-    assert not is_plain_tree(entry(b"120000", b".gitattributes"), 20)
-    assert not is_plain_tree(entry(b"100664", b"a"), 20)
-    assert not is_plain_tree(entry(b"100644", b"a", bytes(20)), 20)
-    assert not is_plain_tree(entry(b"100644", b"a")[:-1], 20)
+    assert is_plain(b"".join(entry(b"100644", name) for name in names), 20)
+    assert is_plain(entry(b"100644", b"a.c") + entry(b"40000", b"a") + entry(b"100755", b"a0"), 20)
+    assert not is_plain(entry(b"40000", b"a") + entry(b"100644", b"a.c"), 20), "a directory sorts as if it ended in /"
+    assert not is_plain(entry(b"100644", b"a") + entry(b"100644", b"a.c") + entry(b"40000", b"a"), 20)
+    assert is_plain(b"", 20)
+    assert not is_plain(entry(b"120000", b".gitattributes"), 20)
+    assert not is_plain(entry(b"100664", b"a"), 20)
+    assert not is_plain(entry(b"100644", b"a", bytes(20)), 20)
+    assert not is_plain(entry(b"100644", b"a")[:-1], 20)
     assert is_plain_file(b".gitattributes", b"*.c text\n")
     assert not is_plain_file(b".gitattributes", b"x" * 2_048)
     assert not is_plain_file(b".gitmodules", b"")
@@ -211,7 +213,7 @@ def test_git_finds_nothing_in_what_is_plain(tmp_path: Path) -> None:
             length = chance.choice([0, 0, 1, 7, 28])
             content[at : at + length] = chance.choice([b"", *words, bytes([chance.randrange(256)])])
         looked_at += 1
-        if (is_plain_commit if kind == "commit" else is_plain_tree)(bytes(content), 20):
+        if (is_plain_commit if kind == "commit" else is_plain)(bytes(content), 20):
             plain[object_id("sha1", kind, bytes(content))] = format_entry(kind, bytes(content))
     assert looked_at / 50 < len(plain) < looked_at * 0.8
     whole = write_pack(plain, "sha1")
