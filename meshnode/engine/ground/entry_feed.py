@@ -30,6 +30,9 @@ FULL_MS: Final = 86_400_000
 """Time from one reading of everything to the next where the watch had no gap."""
 GATHER_MS: Final = 200
 """Time from the first hint of a change to its reading, in which others join it."""
+BUSY_GATHER_MS: Final = 1_000
+"""The same on a node that is busy with writes: a repository that is written all the time would be read after each. A replica that
+misses one of those hears of it from the next."""
 
 
 class Follower(Protocol):
@@ -88,7 +91,7 @@ class EntryFeed:
             except TimeoutError:
                 self._is_gap = True
             if not self._is_gap:
-                await self.site.clock.sleep(GATHER_MS)
+                await self.site.clock.sleep(BUSY_GATHER_MS if self.is_busy() else GATHER_MS)
             self._hinted.clear()
             is_all, self._is_gap = self._is_gap, False
             try:
