@@ -234,7 +234,7 @@ def _vote_without_base(engine: NodeEngine) -> None:
 def _apply_without_base(engine: NodeEngine) -> None:
     """Applies a committed round whether or not it stands on what is here."""
     participant = engine.participant
-    right = participant._commit
+    right = participant.commit_to_end
 
     async def commit(key: ReplicaKey, round_id: RoundId, generation: Generation) -> Generation:
         result = await right(key, round_id, generation)
@@ -245,7 +245,7 @@ def _apply_without_base(engine: NodeEngine) -> None:
                 replica.state = state_after(replica.state, known)
         return result
 
-    participant._commit = commit  # type: ignore[method-assign]
+    participant.commit_to_end = commit  # type: ignore[method-assign]
 
 
 def _skip_start_checks(engine: NodeEngine) -> None:

@@ -362,6 +362,7 @@ def test_a_damaged_replica_is_set_aside_and_repaired() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
         await cluster.set_ref("n1", NAME, A)
+        assert await cluster.read("n2", NAME) == A
         await cluster.crash("n2")
         disk = cluster.nodes[NodeId("n2")].disk
         for one in disk.replicas.values():

@@ -330,8 +330,9 @@ def test_a_client_that_goes_away_in_the_middle_leaves_nothing(sent: int) -> None
 def test_a_lost_quorum_is_an_ng_that_says_so_and_nothing_stays() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
-        await cluster.crash("n2")
-        await cluster.crash("n3")
+        for node in ("n2", "n3"):
+            assert await cluster.read(node, NAME) is None  # by which it has applied the create
+            await cluster.crash(node)
         report = await push(cluster, "n1", NAME, [(MAIN, "", A)])
         assert f"ng {MAIN} quorum lost, nothing was written: 1 of 3 replicas voted, 2 needed" in report
         assert await cluster.read("n1", NAME) is None

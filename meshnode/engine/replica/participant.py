@@ -212,7 +212,7 @@ class Participant:
 
     async def commit(self, key: ReplicaKey, round_id: RoundId, generation: Generation) -> Generation:
         """Apply a published round; what it cannot reach is left to the repairer."""
-        return await self._replicas.run_to_end("participant-commit", self._commit(key, round_id, generation))
+        return await self._replicas.run_to_end("participant-commit", self.commit_to_end(key, round_id, generation))
 
     def begin_commit(self, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:
         """`commit` for a caller that does not wait for its end."""
@@ -220,12 +220,13 @@ class Participant:
 
     async def _commit_or_repair(self, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:
         try:
-            await self._commit(key, round_id, generation)
+            await self.commit_to_end(key, round_id, generation)
         except MeshError as error:
             log.info("commit_failed_here", extra={"round": round_id, "error": str(error)})
             self._replicas.report_behind(key, error.message)
 
-    async def _commit(self, key: ReplicaKey, round_id: RoundId, generation: Generation) -> Generation:
+    async def commit_to_end(self, key: ReplicaKey, round_id: RoundId, generation: Generation) -> Generation:
+        """`commit` for a task that is not to be cancelled."""
         await self._replicas.ready(key)
         async with self._replicas.locks.hold(key):
             state = await self._replicas.load(key)

@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, assert_never
+from typing import Final, assert_never
 
 from meshnode.base.errors import CatalogUnavailable, Forbidden, InvalidRequest, MeshError, NotFound, Unauthenticated
 from meshnode.base.ids import NodeId, RepositoryId
@@ -251,28 +251,26 @@ class _Run:
         The record is published: that is what the answer promises. A read or a write that comes before the round is
         applied here finds it in the journal, named by the record, and applies it first.
         """
-        for node in nodes:
-            if node in self._shipment.read_replicas:
-                self._shipment.let_finish(node)  # now: the shipment ends with the round, before anyone is told
-            self._driver.site.supervisor.spawn(f"round-commit-{node}", self._commit(node))
+        for node in sorted(self._shipment.read_replicas.intersection(nodes)):
+            self._shipment.let_finish(node)  # now: the shipment ends with the round, before anyone is told
+        self._driver.site.supervisor.spawn("round-commit", self._commit(nodes))
 
-    async def _commit(self, node: NodeId) -> None:
+    async def _commit(self, nodes: Sequence[NodeId]) -> None:
+        site, read_replicas = self._driver.site, self._shipment.read_replicas
         if (pause_ms := self._driver.settings.answer_first_ms) > 0:
-            await self._driver.site.clock.sleep(pause_ms)
-        await self._committing(node)
-
-    def _committing(self, node: NodeId) -> Coroutine[Any, Any, None]:
-        if node == self._driver.site.own:
-            return self._commit_here()
-        if node in self._shipment.read_replicas:
-            return self._commit_at_read_replica(node)
-        return self._commit_at(node)
+            await site.clock.sleep(pause_ms)
+        for node in nodes:
+            if node != site.own:
+                tell = self._commit_at_read_replica if node in read_replicas else self._commit_at
+                site.supervisor.spawn(f"round-commit-{node}", tell(node))
+        if site.own in nodes:
+            await self._commit_here()
 
     async def _commit_here(self) -> None:
         driver, round_ = self._driver, self._round
         begun_ms = driver.site.clock.monotonic_ms()
         try:
-            await driver.participant.commit(round_.key, round_.round_id, round_.generation)
+            await driver.participant.commit_to_end(round_.key, round_.round_id, round_.generation)
             driver.site.meter.time_round("commit", (driver.site.clock.monotonic_ms() - begun_ms) / 1000)
         except MeshError:
             log.exception("commit_failed_here", extra={"round": round_.round_id, "repository": round_.repository})
