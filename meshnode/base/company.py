@@ -24,19 +24,27 @@ class CompanyWait:
     def __init__(self, *, turns: int, time_ms_max: int) -> None:
         self._turns = turns
         self._time_ms_max = time_ms_max
-        self._usual_ms = 0.0
+        self._usual_ms: float | None = None
+        self._is_timing = False
         self._timed_s = 0.0
 
     def begin_ms(self) -> int:
         """The length of a wait that begins now; this turn is timed for later ones."""
+        self.time_turn()
+        return min(int(self._usual_ms or 0), self._time_ms_max)
+
+    def time_turn(self) -> None:
+        """Learn from the rest of this turn, for waits that may soon begin."""
+        if self._is_timing:
+            return
         loop = asyncio.get_running_loop()
         now_s = loop.time()
         if now_s - self._timed_s > _KNOWN_S:
-            self._usual_ms = 0.0
-        self._timed_s = now_s
-        loop.call_soon(self._note, now_s)
-        return min(int(self._usual_ms), self._time_ms_max)
+            self._usual_ms = None
+        self._timed_s, self._is_timing = now_s, True
+        loop.call_soon(self._note)
 
-    def _note(self, since_s: float) -> None:
-        turns_ms = self._turns * 1_000 * (asyncio.get_running_loop().time() - since_s)
-        self._usual_ms = _FADING * self._usual_ms + (1 - _FADING) * min(turns_ms, 2 * self._time_ms_max)
+    def _note(self) -> None:
+        turns_ms = min(self._turns * 1_000 * (asyncio.get_running_loop().time() - self._timed_s), 2 * self._time_ms_max)
+        self._usual_ms = turns_ms if self._usual_ms is None else _FADING * self._usual_ms + (1 - _FADING) * turns_ms
+        self._is_timing = False

@@ -1,6 +1,6 @@
 """Ends a wait for company when everybody is there: writers that were answered together come back together.
 
-    the first is back --> were there several a moment ago? --> it waits until as many do, or `CompanyWait` is over
+    the first is back --> were there several a moment ago? --> it waits until as many do, no more come, or `CompanyWait` is over
 
 So those who write in a closed loop stay one round, and nobody stands idle for writers that do not exist.
 """
@@ -19,6 +19,8 @@ from meshnode.base.quick_dataclass import dataclass
 K = TypeVar("K")
 T = TypeVar("T")
 
+PAUSES: Final = 4
+"""Parts of a wait. It ends after one in which nobody has come: the others have done their work."""
 PLACES_MAX: Final = 10_000
 """One that is forgotten begins without a wait."""
 
@@ -52,6 +54,8 @@ class Crowds(Generic[K]):
             self._crowds.put(place, crowd := _Crowd())
         crowd.inside += 1
         crowd.most = max(crowd.most, crowd.inside)
+        if crowd.inside > 1:
+            self._wait.time_turn()
         if crowd.on_entry is not None:
             crowd.on_entry()
         try:
@@ -66,14 +70,18 @@ class Crowds(Generic[K]):
         if crowd is None:
             return
         expected = min(max(crowd.most, crowd.most_before), self._enough)
-        if expected > 1 and asyncio.get_running_loop().time() - crowd.left_s < MET_MS / 1_000:
-            wait_ms = self._wait.begin_ms()
-            if wait_ms and len(waiting) < expected:
-                await _wait_until(crowd, lambda: len(waiting) >= expected, wait_ms)
+        if expected > 1 and (crowd.inside > 1 or asyncio.get_running_loop().time() - crowd.left_s < MET_MS / 1_000):
+            pause_ms = self._wait.begin_ms() / PAUSES
+            for _ in range(PAUSES if pause_ms else 0):
+                before = len(waiting)
+                if before < expected:
+                    await _wait_until(crowd, lambda: len(waiting) >= expected, pause_ms)
+                if len(waiting) == before:
+                    break
         crowd.most_before, crowd.most = crowd.most, crowd.inside
 
 
-async def _wait_until(crowd: _Crowd, are_all_there: Callable[[], bool], time_ms: int) -> None:
+async def _wait_until(crowd: _Crowd, are_all_there: Callable[[], bool], time_ms: float) -> None:
     over = asyncio.Event()
     timer = asyncio.get_running_loop().call_later(time_ms / 1_000, over.set)
     crowd.on_entry = lambda: over.set() if are_all_there() else None

@@ -5,16 +5,20 @@ from __future__ import annotations
 import asyncio
 
 from meshnode.base.company import MET_MS
-from meshnode.base.crowds import Crowds
+from meshnode.base.crowds import PAUSES, Crowds
 from tests.sim.virtual_time import run_virtual
 
 WAIT_MS = 60
+PAUSE_MS = WAIT_MS // PAUSES
 ENOUGH = 8
 
 
 class Busy:
     def begin_ms(self) -> int:
         return WAIT_MS
+
+    def time_turn(self) -> None:
+        pass
 
 
 class Place:
@@ -66,9 +70,27 @@ def test_no_more_are_waited_for_than_are_enough() -> None:
 
 
 def test_slow_writers_are_not_waited_for_beyond_the_limit() -> None:
-    assert rounds(5, 5, apart_ms=40)[1] == (2, WAIT_MS)
+    assert rounds(8, 8, apart_ms=13)[1] == (5, WAIT_MS)
 
 
-def test_writers_that_have_gone_cost_two_waits_and_none_after_a_pause() -> None:
-    assert rounds(5, 1, 1, 1) == [(1, 0), (1, WAIT_MS), (1, WAIT_MS), (1, 0)]
+def test_the_wait_ends_when_nobody_has_come_for_a_part_of_it() -> None:
+    assert rounds(5, 3)[1] == (3, 2 * PAUSE_MS)
+    assert rounds(5, 5, apart_ms=PAUSE_MS + 1)[1] == (1, PAUSE_MS)
+
+
+def test_writers_that_meet_after_a_pause_wait_for_those_who_were_with_them_before() -> None:
+    async def run() -> int:
+        place = Place()
+        await place.round(5)
+        await asyncio.sleep(10 * MET_MS / 1_000)
+        early = asyncio.create_task(place.crowds.join("here", asyncio.sleep(1)))
+        found, _ = await place.round(4)
+        await early
+        return found
+
+    assert run_virtual(run()) == 4
+
+
+def test_writers_that_have_gone_cost_two_short_waits_and_none_after_a_pause() -> None:
+    assert rounds(5, 1, 1, 1) == [(1, 0), (1, PAUSE_MS), (1, PAUSE_MS), (1, 0)]
     assert rounds(5, 1, pause_ms=MET_MS + 1) == [(1, 0), (1, 0)]
