@@ -95,6 +95,7 @@ class Trust:
         token = trailing.get(RESPONSE_METADATA)
         if not isinstance(token, str):
             raise Unauthenticated("response is not signed")
+        request.first_digest = signed.body_digest
         claims = verify_response(
             token,
             registry=self.registry,

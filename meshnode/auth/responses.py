@@ -36,12 +36,19 @@ RESPONSE_TYPE: Final = "response"
 class MessageTrace:
     """The messages of one direction of a call: first, last and how many. Keeps two of them in memory."""
 
-    __slots__ = ("count", "first", "last")
+    __slots__ = ("count", "first", "first_digest", "last")
 
     def __init__(self) -> None:
         self.first: bytes | None = None
         self.last: bytes | None = None
         self.count = 0
+        self.first_digest: str | None = None
+        """Where a token has it: a message of a megabyte is not hashed again for the answer's."""
+
+    @property
+    def known_last_digest(self) -> str | None:
+        """The digest of the last message, where that is known already."""
+        return self.first_digest if self.count == 1 else None
 
     @classmethod
     def of(cls, message: bytes) -> MessageTrace:
@@ -92,6 +99,7 @@ class ResponseSigner:
         last: bytes | None = None,
         count: int | None = None,
         request_last: bytes | None = None,
+        request_last_digest: str | None = None,
         request_count: int | None = None,
         detail: str = "",
         trailing: Sequence[tuple[str, str | bytes]] = (),
@@ -100,7 +108,8 @@ class ResponseSigner:
         """Sign an answer; takes 250 to 700 microseconds.
 
         `audience` is `Caller.issuer`, `in_reply_to` the request's jti, `status` the gRPC status name. Messages
-        are raw bytes, None where there was none; counts default to 1 for a message and 0 for none. `detail` is
+        are raw bytes, None where there was none; counts default to 1 for a message and 0 for none, and `request_last_digest` is
+        that of `request_last`, where it is at hand. `detail` is
         the status message, `trailing` the trailing metadata that the caller shall rely on, `half` this node's of the
         session that the request asked for.
         """
@@ -115,7 +124,7 @@ class ResponseSigner:
             "first": first_digest,
             "last": first_digest if last is first else _digest_or_none(last),
             "count": (first is not None) + 0 if count is None else count,
-            "request_last": _digest_or_none(request_last),
+            "request_last": request_last_digest or _digest_or_none(request_last),
             "request_count": (request_last is not None) + 0 if request_count is None else request_count,
         }
         if detail:
@@ -182,7 +191,9 @@ def verify_response(
 def _check_request(parsed: Unverified, request: MessageTrace, seen: int, *, is_ok: bool) -> None:
     if seen > request.count or (is_ok and seen < request.count):
         raise Unauthenticated("peer did not see the request that was sent", seen=seen, sent=request.count)
-    if seen == request.count and parsed.optional_text("request_last") != _digest_or_none(request.last):
+    if seen < request.count:
+        return
+    if parsed.optional_text("request_last") != (request.known_last_digest or _digest_or_none(request.last)):
         raise Unauthenticated("peer saw another request than was sent")
 
 

@@ -91,6 +91,8 @@ class SignedRequest:
     """What it is sealed in; None: it is signed."""
     half: Half | None = None
     """What it offers to have a session."""
+    body_digest: str | None = None
+    """What the token says of the first message."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,11 +162,12 @@ class TokenSigner:
         }
         if method:
             claims["sub"] = method
-        if first_body is not None:
-            claims["body"] = digest(first_body)
+        body_digest = None if first_body is None else digest(first_body)
+        if body_digest is not None:
+            claims["body"] = body_digest
         if half is not None:
             claims["session"] = half.public
-        return SignedRequest(self._encoder.encode(claims), jti, half=half)
+        return SignedRequest(self._encoder.encode(claims), jti, half=half, body_digest=body_digest)
 
 
 class RequestVerifier:

@@ -208,6 +208,8 @@ class _Exchange:
                     body=body,
                     is_replay_refused=self._method.is_replay_refused,
                 )
+                if body is not None:
+                    self.messages.request.first_digest = self._verified.body_digest
         except Unauthenticated:
             if not is_open:
                 raise
@@ -319,6 +321,7 @@ class _Exchange:
             last=response.last,
             count=response.count,
             request_last=request.last,
+            request_last_digest=request.known_last_digest,
             request_count=request.count,
             detail=status.detail,
             trailing=status.trailing,
