@@ -130,13 +130,14 @@ class WholeRounds:
         self._call = call
         self._lines: defaultdict[NodeId, _Line] = defaultdict(_Line)
         self._gathering = Gathering(self._let_go)
+        self._newest: _Round | None = None
+        """A round goes to one node right after the other, in the same message."""
         self._last: LruCache[RepositoryId, tuple[RoundId, float, bool]] = LruCache(REPOSITORIES_MAX)
         """The last round of each repository, when it went out, and whether it followed soon after the one before."""
 
     async def prepare(self, node: NodeId, stage: StagePrepare) -> Vote:
         """Have `node` vote on a round. Raises MeshError as `Peers.prepare`."""
-        round_ = _Round(stage, whole_message(stage, CONTEXT["request_id"].get()))
-        self._note(stage.round)
+        round_ = self._newest = _Round(stage, self._message_of(stage))
         line = self._lines[node]
         line.add(round_, is_held=self._gathering.enter(stage.round.round_id))
         try:
@@ -146,6 +147,14 @@ class WholeRounds:
             return await self._ask_alone(node, round_.message)
         finally:
             self._gathering.leave(stage.round.round_id)
+            if self._newest is round_:
+                self._newest = None
+
+    def _message_of(self, stage: StagePrepare) -> pb.WholeRound:
+        if self._newest is not None and self._newest.stage is stage:
+            return self._newest.message
+        self._note(stage.round)
+        return whole_message(stage, CONTEXT["request_id"].get())
 
     def _let_go(self) -> None:
         for node, line in self._lines.items():
