@@ -107,6 +107,7 @@ from meshnode.ports.operations import FilePart, OperationResult, Operations, Out
 from meshnode.ports.packs import (
     MISSED_PACK_BYTES_MAX,
     OBJECTS_MISSING,
+    CatchUp,
     PackFix,
     PackIngest,
     PackReceive,
@@ -206,6 +207,7 @@ __all__ = [
     "BlameHunk",
     "BlameOptions",
     "Catalog",
+    "CatchUp",
     "Change",
     "ChangeKind",
     "ChangedFile",

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from enum import Enum, auto
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
 from meshnode.base.ids import ObjectId, RoundId
 from meshnode.base.structs import struct
@@ -14,6 +14,9 @@ MISSED_PACK_BYTES_MAX: Final = 256 << 10
 """Largest pack that `PackStore.pushed_packs` gives."""
 OBJECTS_MISSING: Final = "objects are missing"
 """What `PackIngest.check_connected` says of a tip that leads to what is neither here nor in the pack."""
+
+CatchUp: TypeAlias = Callable[[], Awaitable[None]]
+"""Has a replica apply what is published."""
 
 
 @struct(kw_only=True)
@@ -207,11 +210,14 @@ class PackStore(Protocol):
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),
+        catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         """Take a whole pack in without git, where it is plain: it brings all of `tips`, git's checks would find nothing in it,
         and references surely lead to what it leaves out. None: ask `open_ingest`, which has the last word.
 
         Where `data` is b"", or a pack without objects, references name all tips.
+
+        `catch_up` is awaited before anything is asked of the replica's references or objects; what it raises goes to the caller.
 
         Until `release_small`, `is_ancestor` finds its objects by `round_id`.
 

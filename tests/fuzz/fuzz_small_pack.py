@@ -54,7 +54,8 @@ def _check(data: bytes) -> None:
         return
     assert claim <= CONTENT_BYTES_MAX
     assert sum(len(one.content) for one in pack.objects.values()) <= CONTENT_BYTES_MAX
-    for oid, (kind, content, _) in pack.objects.items():
+    for oid, one in pack.objects.items():
+        kind, content = one.kind, one.content
         assert oid == sha1(b"%s %d\0" % (kind.encode(), len(content)) + content).hexdigest()
         is_plain_commit(content, 20)
         is_plain_tree(split_tree(content, 20), 20)

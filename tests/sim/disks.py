@@ -12,6 +12,7 @@ from meshnode.git.memory.store import open_memory_stores
 from meshnode.git.replica.stores import Stores
 from meshnode.ports import (
     AsideCopy,
+    CatchUp,
     Inspection,
     LastRun,
     PackIngest,
@@ -218,9 +219,10 @@ class _Packs:
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),
+        catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         await self._process.gate()
-        return await self._inner.read_small(key, round_id, data, tips, commits=commits)
+        return await self._inner.read_small(key, round_id, data, tips, commits=commits, catch_up=catch_up)
 
     async def read_first(
         self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()

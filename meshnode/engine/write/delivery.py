@@ -130,9 +130,6 @@ class Delivery:
         """
         writer, key = self._writer, self.key
         first = self.round_id
-        if self._record is not None:
-            # What comes may lean on what the last write brought, and that is applied a moment after its answer.
-            await writer.replicas.catch_up_with(self._record)
         line: AbstractAsyncContextManager[None] = nullcontext()
         is_small = len(edits) + len(deleted) <= SHARED_CHANGES_MAX and not shallow
         whole: WholePack | None = None
@@ -151,6 +148,7 @@ class Delivery:
                     self.is_deciding = False  # it may have been sent with others once, and been overtaken
             if head is not None and whole is None:
                 line = shared.at_git.place(self._name)
+        await self._catch_up()
         try:
             async with line, own_faults_first(writer.replicas, key):
                 return await self._try(
@@ -166,6 +164,11 @@ class Delivery:
             for round_id in {first, self.round_id}:
                 if round_id != self.round_id or not self.is_deciding:
                     await writer.replicas.clean_up(writer.replicas.disk.store.discard(key, round_id))
+
+    async def _catch_up(self) -> None:
+        """What comes may lean on what the last write brought, and that is applied a moment after its answer."""
+        if self._record is not None:
+            await self._writer.replicas.catch_up_with(self._record)
 
     async def _read_first(self, data: bytes, edits: Sequence[RefEdit]) -> WholePack | None:
         """The small pack of a new repository, checked, as it travels with its round; None where git must check it. Raises PackRefused."""
@@ -194,7 +197,9 @@ class Delivery:
         writer, packs = self._writer, self._writer.replicas.disk.packs
         tips, commits = new_tips(edits)
         try:
-            small = await packs.read_small(self.key, self.round_id, data, tips, commits=commits)
+            small = await packs.read_small(
+                self.key, self.round_id, data, tips, commits=commits, catch_up=self._catch_up
+            )
         except InvalidRequest as error:
             raise PackRefused(error.message, **error.fields) from error
         if small is None:

@@ -24,6 +24,7 @@ from meshnode.git.memory.packs import (
 from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
 from meshnode.ports import (
     OBJECTS_MISSING,
+    CatchUp,
     Inspection,
     PackIngest,
     PackReceive,
@@ -185,9 +186,12 @@ class MemoryPackStore:
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),
+        catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         """Take a pack that brings all tips; of others `open_ingest` has the last word."""
         del round_id, commits
+        if catch_up is not None:
+            await catch_up()
         if key not in self._disk.replicas:
             return None
         if not data:

@@ -27,7 +27,7 @@ from meshnode.git.replica.quarantine import open_quarantine, quarantine_environm
 from meshnode.git.replica.receive import GitReceive, check_whole
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.small_push import GitSmallPush, NamedTips, NoSurroundings, ReplicaSurroundings, held_of
-from meshnode.ports import Objects, PackIngest, PackReceive, Sender, SmallPush, WholePack
+from meshnode.ports import CatchUp, Objects, PackIngest, PackReceive, Sender, SmallPush, WholePack
 
 ANCESTRY_MS: Final = 60_000
 """Looking whether a branch is moved forward; the write slot waits for it."""
@@ -105,6 +105,7 @@ class GitPackStore:
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),
+        catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         """Take a whole pack in without git; None where git has to look at it. Raises InvalidRequest."""
         state = await self._replicas.load_state(key)
@@ -112,8 +113,10 @@ class GitPackStore:
             return None
         around = ReplicaSurroundings(key, self._replicas, self._objects, self._objects.memory(key))
         if not data or data == empty_pack(state.object_format):
+            if catch_up is not None:
+                await catch_up()
             return await NamedTips.read(around, tips, commits)
-        push = await GitSmallPush.read(around, data, state.object_format, tips, commits)
+        push = await GitSmallPush.read(around, data, state.object_format, tips, commits, catch_up=catch_up)
         if push is not None:
             self._small[key, round_id] = push
         return push

@@ -12,15 +12,16 @@ Source: gitformat-pack(5).
 from __future__ import annotations
 
 import hashlib
-import struct
 import zlib
 from collections.abc import Mapping
+from struct import Struct
 from typing import Final, NamedTuple
 
 import pygit2
 
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
 from meshnode.base.ids import ObjectId
+from meshnode.base.structs import struct
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.packs import KINDS, OFS_DELTA, REF_DELTA, SIZE_BITS_MAX, apply_delta
 
@@ -30,7 +31,7 @@ CONTENT_BYTES_MAX: Final = 1 << 20
 """Most bytes of a pack's objects together, inflated."""
 DELTA_BYTES_MAX: Final = 64 << 10
 """Most bytes of a pack's deltas together: each of their steps may be a byte, and takes a turn of the interpreter."""
-_HEADER: Final = struct.Struct(">4sII")
+_HEADER: Final = Struct(">4sII")
 _VERSION: Final = 2
 _ENTRY_BYTES_MIN: Final = 9
 """One byte of header, eight of an empty deflated stream."""
@@ -38,7 +39,8 @@ _HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
 _CODES: Final = {kind: code for code, kind in KINDS.items()}
 
 
-class WholeObject(NamedTuple):
+@struct()
+class WholeObject:
     """One object, with the bytes that stand for it in any pack."""
 
     kind: str
@@ -137,7 +139,9 @@ class SmallPack:
             at += 1
             if shift > SIZE_BITS_MAX:
                 raise _Odd
-        self._take_room(size)
+        self._room -= size
+        if self._room < 0:
+            raise _Odd
         base: int | ObjectId | None = None
         if code == OFS_DELTA:
             byte = data[at]
@@ -171,14 +175,8 @@ class SmallPack:
             self._deltas[start] = _Delta(base, content)
         return after
 
-    def _take_room(self, size: int) -> None:
-        self._room -= size
-        if self._room < 0:
-            raise _Odd
-
     def _keep(self, start: int, kind: str, content: bytes, entry: bytes) -> None:
-        oid = object_id(self._object_format, kind, content)
-        self._whole[start] = oid
+        oid = self._whole[start] = object_id(self._object_format, kind, content)
         self.objects[oid] = WholeObject(kind, content, entry)
 
     def _resolve(self, bases: Mapping[ObjectId, tuple[str, bytes]]) -> None:
@@ -192,7 +190,7 @@ class SmallPack:
                     continue
                 kind, base = found
                 content = apply_delta(base, delta.content, bytes_max=self._room)
-                self._take_room(len(content))
+                self._room -= len(content)
                 self._keep(start, kind, content, format_entry(kind, content))
                 del self._deltas[start]
                 waiting = True

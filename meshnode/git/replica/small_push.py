@@ -22,7 +22,7 @@ from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tree, split_tree
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, SmallPack, WholeObject
 from meshnode.git.replica.replica_files import ReplicaFiles
-from meshnode.ports import ObjectInfo, ObjectKind, Objects, RawObject
+from meshnode.ports import CatchUp, ObjectInfo, ObjectKind, Objects, RawObject
 
 _BYTES_PER_ITEM: Final = 16
 """Bytes of a pack that `in_background` counts as one item: up to 16 KB are read on the loop, in a millisecond or
@@ -101,9 +101,16 @@ class GitSmallPush:
         object_format: str,
         tips: Collection[ObjectId],
         commits: Collection[ObjectId],
+        *,
+        catch_up: CatchUp | None = None,
     ) -> GitSmallPush | None:
-        """Read and check a pack; None where git must. Raises InvalidRequest as `SmallPack.parse`."""
+        """Read and check a pack; None where git must. Raises InvalidRequest as `SmallPack.parse`.
+
+        It is taken apart before `catch_up`: the round that answered its writer is being applied meanwhile.
+        """
         pack = await in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
+        if catch_up is not None:
+            await catch_up()
         if pack is None or not await _complete(around, pack):
             return None
         brought = _check(pack.objects, HASH_BYTES[object_format])
@@ -201,8 +208,9 @@ def _check(objects: Mapping[ObjectId, WholeObject], hash_bytes: int) -> Brought 
     kinds: dict[ObjectId, str] = {}
     contents: dict[ObjectId, bytes] = {}
     trees: dict[ObjectId, list[bytes]] = {}
-    for oid, (kind, content, _) in objects.items():
-        kinds[oid], contents[oid] = kind, content
+    for oid, one in objects.items():
+        kind = kinds[oid] = one.kind
+        content = contents[oid] = one.content
         if kind == "tree":
             entries = trees[oid] = split_tree(content, hash_bytes)
             if not is_plain_tree(entries, hash_bytes):

@@ -60,7 +60,8 @@ def test_a_pack_with_deltas_reads_as_git_reads_it(site: Site) -> None:
         bases = {oid: (kind, git("cat-file", kind, oid, git_dir=site.source)) for oid, kind in wanted.items()}
         assert pack.resolve(bases)
         assert sorted(pack.objects) == sorted(site.needed(site.commits[at], {site.commits[at - 1]}))
-        for oid, (kind, content, _) in pack.objects.items():
+        for oid, one in pack.objects.items():
+            kind, content = one.kind, one.content
             assert content == git("cat-file", kind, oid, git_dir=site.source)
 
 
