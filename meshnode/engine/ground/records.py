@@ -17,10 +17,11 @@ from typing import Final, TypeAlias
 
 from meshnode.base.errors import Corrupt, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import PartitionId, RepositoryId, RepositoryName, parse_repository_id
+from meshnode.base.lru import LruCache
 from meshnode.base.structs import struct
 from meshnode.core.keys import config_key, listing_key, name_key, partition_key, record_key
 from meshnode.core.partition import Partition, decode_partition
-from meshnode.core.record import Record, RepositoryState, comes_to_list, decode_record
+from meshnode.core.record import Record, RepositoryState, comes_to_list, decode_record, encode_record
 from meshnode.core.repository_config import NO_CONFIG, RepositoryConfig, decode_repository_config
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.supervisor import Supervisor
@@ -28,6 +29,7 @@ from meshnode.ports import Catalog, Entry, Put
 
 BATCH_KEYS_MAX: Final = 64
 NAMES_CACHED_MAX: Final = 100_000
+WRITTEN_MAX: Final = 512
 GUESSES_MAX: Final = 4
 """Reads until record and partition fit; a family gets a partition of its own once."""
 
@@ -95,6 +97,7 @@ class Records:
         self._wanted: dict[str, None] = {}
         """The keys of all that wait, in order and once each."""
         self._sender: asyncio.Task[None] | None = None
+        self._written: LruCache[bytes, Record] = LruCache(WRITTEN_MAX)
         self._ids: dict[RepositoryName, RepositoryId] = {}
         self._places: dict[RepositoryName, tuple[PartitionId, ReplicaKey]] = {}
 
@@ -168,6 +171,12 @@ class Records:
                     await self.learn(record)
                     return record
         raise RepositoryNotFound("the repository is being renamed or deleted; try again", name=name)
+
+    def encode(self, record: Record) -> bytes:
+        """A record as it is to be written; whoever reads that here soon after need not decode it."""
+        value = encode_record(record)
+        self._written.put(value, record)
+        return value
 
     def note_record(self, record: Record) -> None:
         """Remember where a repository's name leads, and where it lies; only hints."""
@@ -247,4 +256,4 @@ class Records:
         raise ReplicaBehind("the repository moves from partition to partition; try again", repository=repository)
 
     def _decode(self, entry: Entry | None) -> Record | None:
-        return None if entry is None else decode_record(entry.value)
+        return None if entry is None else self._written.peek(entry.value) or decode_record(entry.value)

@@ -199,7 +199,7 @@ class _Run:
                     *self._names.compares,
                 ],
                 [
-                    Put(key, encode_record(record)),
+                    Put(key, self._driver.records.encode(record)),
                     *listing_mark(at.record, record, at.partition),
                     *self._names.writes,
                 ],
