@@ -9,21 +9,23 @@ a power cut, what blocks held before: entries of a file that is gone. The log en
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final, NamedTuple
+from struct import Struct
+from typing import Final
 from zlib import crc32
 
 from meshnode.base.ids import parse_partition_id, parse_repository_id
+from meshnode.base.structs import struct
 from meshnode.core.decoding import Fields, decode
 from meshnode.core.formats import REDO_LOG
 from meshnode.core.keys import encode_json
 from meshnode.core.round import ReplicaKey
 
-_HEADER: Final = struct.Struct(">II")
+_HEADER: Final = Struct(">II")
 
 
-class FileState(NamedTuple):
+@struct()
+class FileState:
     """What one file of a replica is to be."""
 
     name: str
@@ -74,13 +76,10 @@ def fold_files(known: Files, later: Iterable[FileState]) -> None:
     """Make `known` say what files are to be after a later step. Directories stay before what is in them."""
     for one in later:
         before = known.get(one.name) if one.name.endswith("/") else known.pop(one.name, None)
-        known[one.name] = _after(before, one)
-
-
-def _after(before: FileState | None, later: FileState) -> FileState:
-    if before is None or before.data is None or later.data is None or later.offset <= before.offset:
-        return later
-    return before._replace(data=before.data[: later.offset - before.offset] + later.data)
+        if before is None or before.data is None or one.data is None or one.offset <= before.offset:
+            known[one.name] = one
+        else:
+            known[one.name] = FileState(one.name, before.data[: one.offset - before.offset] + one.data, before.offset)
 
 
 def _entry(fields: Fields, contents: bytes) -> Entry:

@@ -54,11 +54,11 @@ def write_replica(top: Path, files: Files) -> None:
     """`write_files` where there is no directory yet. It is no replica until its last file is there."""
     add_synced_directory(os.path.dirname(top))  # other replicas will lean on it, which the log may know nothing of
     durable.add_directory(top)
-    for name, data, _ in files.values():
+    for name, one in files.items():
         if name.endswith("/"):
             durable.add_directory(f"{top}/{name[:-1]}")
-        elif data is not None and name != STATE:
-            write_new(f"{top}/{name}", data, _mode_of(name))
+        elif one.data is not None and name != STATE:
+            write_new(f"{top}/{name}", one.data, _mode_of(name))
     _replace(top, f"{top}/{STATE}", files[STATE].data or b"")
 
 

@@ -234,5 +234,5 @@ def test_few_packs_deltas_and_damage_are_left_as_they_are() -> None:
     assert not join_packs(files_of(*whole[1:]))
     assert not join_packs(files_of(*whole, {"1" * 64: bytes([REF_DELTA << 4]) + bytes(40)}))
     files = files_of(*whole)
-    name, data, _ = next(iter(files.values()))
+    name, data = next((name, one.data) for name, one in files.items())
     assert not join_packs(files | {name: FileState(name, data[:14] + b"?" + data[15:])})
