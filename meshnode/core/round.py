@@ -158,6 +158,17 @@ def shared_round_id(new_id: str) -> RoundId:
     return RoundId(new_id[:-_NUMBER_DIGITS] + "0" * _NUMBER_DIGITS)
 
 
+def unshared_round_id(new_id: str) -> RoundId:
+    """The id of a round for one write, made of one that nobody has used."""
+    round_id = RoundId(new_id)
+    return write_id(round_id, 1) if may_be_shared(round_id) else round_id
+
+
+def may_be_shared(round_id: RoundId) -> bool:
+    """Whether a round of this id may carry several writes. Older programs gave such an id to one round in 256."""
+    return carrier_of(round_id) == round_id
+
+
 def write_id(round_id: RoundId, number: int) -> RoundId:
     """The id of one write of a shared round, counted from 1. What became of the write is found by it alone (`carrier_of`)."""
     return RoundId(f"{round_id[:-_NUMBER_DIGITS]}{number:0{_NUMBER_DIGITS}x}")

@@ -13,7 +13,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import Generation, RepositoryId
 from meshnode.base.lru import LruCache
 from meshnode.core.record import Record
-from meshnode.core.round import carrier_of
+from meshnode.core.round import may_be_shared
 from meshnode.engine.replica.replicas import Replicas
 from meshnode.ports import Clock
 
@@ -32,8 +32,8 @@ class EarlyApplies:
 
     def note(self, record: Record) -> None:
         """Note the record that a push was handed on by."""
-        may_be_shared = record.round_id is not None and carrier_of(record.round_id) == record.round_id
-        if may_be_shared and self._seen.get(record.repository) != record.generation:
+        is_shared = record.round_id is not None and may_be_shared(record.round_id)
+        if is_shared and self._seen.get(record.repository) != record.generation:
             self._seen.put(record.repository, record.generation)
             self._replicas.begin("apply-early", self._apply(record))
 

@@ -13,7 +13,7 @@ from typing import Final
 from meshnode.base.ids import RepositoryId
 from meshnode.base.lru import LruCache
 from meshnode.core.record import Record
-from meshnode.core.round import carrier_of
+from meshnode.core.round import may_be_shared
 from meshnode.ports import PushOutcome
 
 IN_A_ROW: Final = 3
@@ -30,7 +30,7 @@ class LoneWriters:
     def enter(self, record: Record, outcome: PushOutcome) -> bool:
         """Note a push that comes now, whose `outcome` is filled in at its end; whether to lead it here."""
         last, in_a_row = self._last.get(record.repository) or (outcome, 0)
-        may_be_shared = record.round_id is None or carrier_of(record.round_id) == record.round_id
-        in_a_row = in_a_row + 1 if last.generation == record.generation and not may_be_shared else 0
+        is_single = record.round_id is not None and not may_be_shared(record.round_id)
+        in_a_row = in_a_row + 1 if last.generation == record.generation and is_single else 0
         self._last.put(record.repository, (outcome, in_a_row))
         return in_a_row >= IN_A_ROW

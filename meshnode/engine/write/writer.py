@@ -32,7 +32,7 @@ from meshnode.core.quorum import has_quorum, quorum_size
 from meshnode.core.record import Record, RepositoryState, consistent_nodes, learner_nodes
 from meshnode.core.refs import EMPTY_DIGEST, RefEdit, digest_after
 from meshnode.core.request_marks import RequestMark, encode_request_mark
-from meshnode.core.round import ReplicaKey, Round, WriteKind
+from meshnode.core.round import ReplicaKey, Round, WriteKind, unshared_round_id
 from meshnode.core.write import Finish, Outcome
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.records import RecordAt, Records
@@ -97,7 +97,7 @@ class Writer:
 
     def new_round_id(self) -> RoundId:
         """A round id nobody has used."""
-        return RoundId(self.site.entropy.new_id())
+        return unshared_round_id(self.site.entropy.new_id())
 
     async def check_may_coordinate(self, record: Record) -> None:
         """Check, before anything is received, that this node's replica can lead a write of the repository.
