@@ -75,6 +75,10 @@ class RedoLog:
         """Whether a step may go by the log now."""
         return self._failure is None and self._segments.size_bytes() < BYTES_MAX and self.is_allowed()
 
+    def is_turn_due(self) -> bool:
+        """Whether so much was logged since the last `turn` that the next one must not wait: the log holds what two of them bring."""
+        return self._segments.open_bytes() >= BYTES_MAX // 4
+
     def holds(self, key: ReplicaKey | None = None) -> bool:
         """Whether the log has something of a replica; of None: anything at all."""
         return self._segments.holds(key)

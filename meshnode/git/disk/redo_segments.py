@@ -60,6 +60,11 @@ class Segments:
         """What this run has appended and not removed."""
         return sum([segment.end for segment in self._all])
 
+    def open_bytes(self) -> int:
+        """What was appended since `close`."""
+        current = self._current
+        return 0 if current is None else current.end
+
     def holds(self, key: ReplicaKey | None) -> bool:
         """Whether there are entries of a replica that are not void; of None: any file at all."""
         return any(key is None or key in segment.names for segment in self._all)

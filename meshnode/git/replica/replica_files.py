@@ -46,8 +46,10 @@ from meshnode.ports import RefsSnapshot, ReplicaState, WholePack
 
 log = logging.getLogger("meshnode.git")
 
-TURN_S: Final = 1.0
-"""An entry stays in the redo log for one or two of these."""
+TURN_S: Final = 2.0
+"""An entry stays in the redo log for one or two of these. The longer, the more packs of a busy replica become one file."""
+LOOKS: Final = 4
+"""How often in a turn it is looked whether the log has grown so that the turn must end sooner."""
 RETRY_AFTER_MS: Final = 1_000
 STATES_KEPT: Final = 10_000
 """States in memory, of those used last: a kilobyte each. Others are in two small files."""
@@ -279,7 +281,10 @@ class ReplicaFiles:
     async def checkpoint_forever(self) -> None:
         """Keep the redo log short."""
         while True:
-            await asyncio.sleep(TURN_S)
+            for _ in range(LOOKS):
+                await asyncio.sleep(TURN_S / LOOKS)
+                if self.redo.is_turn_due():
+                    break
             await self._shorten_log(self.redo.turn)
 
     async def _shorten_log(self, work: Callable[[], None]) -> None:

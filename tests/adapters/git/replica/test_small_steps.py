@@ -363,3 +363,12 @@ async def test_a_pack_that_lacks_what_a_reference_is_to_name_is_not_applied_by_t
         await node.store.apply(round_)
     node.start()
     assert stock_refs(node.path)[MAIN] == node.tip
+
+
+async def test_a_turn_of_the_log_is_due_early_where_it_grows_fast(node: Node, monkeypatch) -> None:
+    await node.push()
+    assert not node.replicas.redo.is_turn_due()
+    monkeypatch.setattr(redo_log, "BYTES_MAX", 4 * node.log()[0].stat().st_size)
+    assert node.replicas.redo.is_turn_due()
+    node.replicas.redo.turn()
+    assert not node.replicas.redo.is_turn_due()
