@@ -516,7 +516,7 @@ class NodeEngine:
         await self.mover.retire()
         try:
             async with asyncio.timeout(limit_ms / 1000):
-                for kind in (*LED_HERE, "participant-vote", "participant-commit"):
+                for kind in (*LED_HERE, "participant-vote", "participant-commit", "replica-settle"):
                     await self.supervisor.drain(kind)
         except TimeoutError:
             log.warning("drain_cut_short", extra={"after_ms": limit_ms})

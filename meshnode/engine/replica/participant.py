@@ -17,6 +17,7 @@ from typing import Final, assert_never
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
+from meshnode.base.waits import note_left_alone
 from meshnode.core import participant as rules
 from meshnode.core.inheritance import spell_out
 from meshnode.core.repair import is_replayable, tips_of
@@ -140,6 +141,7 @@ class Participant:
         return await self._vote(round_)
 
     async def _vote(self, round_: Round) -> Vote:
+        note_left_alone()
         key = round_.key
         try:
             await self._make_ready(round_)
@@ -227,6 +229,7 @@ class Participant:
 
     async def commit_to_end(self, key: ReplicaKey, round_id: RoundId, generation: Generation) -> Generation:
         """`commit` for a task that is not to be cancelled."""
+        note_left_alone()
         await self._replicas.ready(key)
         async with self._replicas.locks.hold(key):
             state = await self._replicas.load(key)

@@ -27,7 +27,7 @@ from meshnode.base.errors import (
 )
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
-from meshnode.base.waits import ends_within
+from meshnode.base.waits import ends_within, note_left_alone
 from meshnode.core.record import Record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
@@ -111,6 +111,7 @@ class Settling:
 
     async def _timed(self, key: ReplicaKey, record: Record) -> ReplicaState | None:
         """Settle, and learn from how long that took, unless something was in the way: that says nothing of other replicas."""
+        note_left_alone()
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         is_blocked = self.activity.trouble_of(key, Trouble.BLOCKED) is not None

@@ -17,6 +17,8 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any, Final, TypeVar
 
+from meshnode.base.waits import is_left_alone
+
 T = TypeVar("T")
 
 THREADS_MAX: Final = min(32, (os.cpu_count() or 1) + 4)
@@ -142,7 +144,9 @@ def _do_halves(batch: list[tuple[Generator[None, None, Any], _Begun[Any]]]) -> l
 
 
 async def finish_once_begun(work: Coroutine[Any, Any, T]) -> T:
-    """Await `work`; a cancelled caller gets its CancelledError only when `work` has ended."""
+    """Await `work`; a cancelled caller gets its CancelledError only when `work` has ended, unless it `is_left_alone`."""
+    if is_left_alone():
+        return await work
     task = asyncio.create_task(work)
     ended: _Begun[object] = _Begun()
     task.add_done_callback(ended.set_result)

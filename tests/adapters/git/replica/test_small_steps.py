@@ -8,12 +8,14 @@ import os
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import count
 from pathlib import Path
 
 import pytest
 
 from meshnode.base.errors import Corrupt, MeshError, Overloaded
 from meshnode.base.ids import HEAD, RepositoryId, symbolic
+from meshnode.base.waits import note_left_alone
 from meshnode.config import ReplicationSettings
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.git.disk import durable, redo_log
@@ -372,3 +374,35 @@ async def test_a_turn_of_the_log_is_due_early_where_it_grows_fast(node: Node, mo
     assert node.replicas.redo.is_turn_due()
     node.replicas.redo.turn()
     assert not node.replicas.redo.is_turn_due()
+
+
+@pytest.mark.parametrize("is_by_log", [True, False])
+async def test_an_apply_that_a_stopping_node_cuts_off_at_any_change_is_ended_after_its_start(
+    node: Node, is_by_log: bool
+) -> None:
+    async def apply(round_: Round, changes: int) -> None:
+        note_left_alone()
+        task = asyncio.current_task()
+
+        def stop(_: Change) -> int:
+            if len(node.changes) == changes:
+                task.get_loop().call_soon_threadsafe(task.cancel)
+            return 0
+
+        node.changes.clear()
+        node.refuse = stop
+        await node.store.apply(round_)
+
+    await node.push()
+    for changes in count():
+        node.replicas.redo.is_allowed = lambda: is_by_log
+        round_ = node.writes.publish(await node.vote())
+        await asyncio.wait({applying := asyncio.create_task(apply(round_, changes))})
+        node.refuse, node.tip = lambda _: 0, round_.edits[-1].new
+        await node.replicas.checkpoint()
+        node.start()
+        await node.store.apply(round_)
+        await node.check(2 + changes)
+        if not applying.cancelled():
+            break
+    assert changes > 3
