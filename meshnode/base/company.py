@@ -14,6 +14,8 @@ MET_MS: Final = 500
 back together."""
 _FADING: Final = 0.8
 """What the turns before count for after the next one."""
+_BUSY_TURN_S: Final = 0.000_9
+"""Just short of the millisecond by which uvloop's clock goes."""
 _KNOWN_S: Final = 2.0
 """Turns of longer ago say nothing of how busy the loop is."""
 
@@ -43,6 +45,13 @@ class CompanyWait:
             self._usual_ms = None
         self._timed_s, self._is_timing = now_s, True
         loop.call_soon(self._note)
+
+    async def is_still_busy(self) -> bool:
+        """Whether the rest of this turn is as long as those of a loop without time to spare."""
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        await asyncio.sleep(0)
+        return loop.time() - began_s > _BUSY_TURN_S
 
     def _note(self) -> None:
         turns_ms = min(self._turns * 1_000 * (asyncio.get_running_loop().time() - self._timed_s), 2 * self._time_ms_max)

@@ -20,7 +20,7 @@ K = TypeVar("K")
 T = TypeVar("T")
 
 PAUSES: Final = 4
-"""Parts of a wait. It ends after one in which nobody has come: the others have done their work."""
+"""Parts of a wait. It ends after one in which nobody has come, where the processor has time again: the others have done their work."""
 PLACES_MAX: Final = 10_000
 """One that is forgotten begins without a wait."""
 
@@ -74,9 +74,10 @@ class Crowds(Generic[K]):
             pause_ms = self._wait.begin_ms() / PAUSES
             for _ in range(PAUSES if pause_ms else 0):
                 before = len(waiting)
-                if before < expected:
-                    await _wait_until(crowd, lambda: len(waiting) >= expected, pause_ms)
-                if len(waiting) == before:
+                if before >= expected:
+                    break
+                await _wait_until(crowd, lambda: len(waiting) >= expected, pause_ms)
+                if len(waiting) == before and not await self._wait.is_still_busy():
                     break
         crowd.most_before, crowd.most = crowd.most, crowd.inside
 

@@ -14,6 +14,11 @@ ENOUGH = 8
 
 
 class Busy:
+    stays_so = False
+
+    async def is_still_busy(self) -> bool:
+        return self.stays_so
+
     def begin_ms(self) -> int:
         return WAIT_MS
 
@@ -23,7 +28,8 @@ class Busy:
 
 class Place:
     def __init__(self) -> None:
-        self.crowds = Crowds(Busy(), ENOUGH)
+        self.wait = Busy()
+        self.crowds = Crowds(self.wait, ENOUGH)
 
     async def round(self, writers: int, *, apart_ms: int = 1) -> tuple[int, int]:
         """Have writers come one after the other; how many the wait ended with, and after how many milliseconds."""
@@ -76,6 +82,16 @@ def test_slow_writers_are_not_waited_for_beyond_the_limit() -> None:
 def test_the_wait_ends_when_nobody_has_come_for_a_part_of_it() -> None:
     assert rounds(5, 3)[1] == (3, 2 * PAUSE_MS)
     assert rounds(5, 5, apart_ms=PAUSE_MS + 1)[1] == (1, PAUSE_MS)
+
+
+def test_a_node_that_stays_busy_waits_to_the_end() -> None:
+    async def run() -> tuple[int, int]:
+        place = Place()
+        place.wait.stays_so = True
+        await place.round(5)
+        return await place.round(5, apart_ms=40)
+
+    assert run_virtual(run()) == (2, WAIT_MS)
 
 
 def test_writers_that_meet_after_a_pause_wait_for_those_who_were_with_them_before() -> None:
