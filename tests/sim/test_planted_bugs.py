@@ -17,7 +17,7 @@ CAUGHT_AT: Final = {
     "count a learner's vote": 64,
     "count a read replica's vote": 11,
     "answer at a read replica wherever it stands": 84,
-    "publish whatever is configured by now": 334,
+    "publish whatever is configured by now": 349,
     "publish over a fence": 258,
     "drop an old round without a fence": 98,
     "vote without the base": 8,
