@@ -14,6 +14,7 @@ from meshnode.auth.live_certificate import LiveCertificate
 from meshnode.auth.tls import Pems
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.linux import memfd_create
 from meshnode.ports import Clock
 
 WHAT: Final = "the HTTPS certificate"
@@ -52,7 +53,7 @@ def _context_of(pems: Pems) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.set_alpn_protocols(["http/1.1"])
     # OpenSSL's wrapper reads files alone, and those on the disk may be others by now.
-    file = os.memfd_create("certificate")
+    file = memfd_create("certificate")
     try:
         with os.fdopen(file, "wb", closefd=False) as stream:
             stream.write(pems.chain + b"\n" + pems.key)

@@ -19,6 +19,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -30,6 +31,7 @@ from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.config import LimitSettings, load_settings
 from meshnode.config.cluster_wide import overlay
 from meshnode.git.disk.settings_note import read_settings_note
+from meshnode.linux import pidfd_open, pidfd_send_signal
 
 CLOSING_MS: Final = 15_000
 """A node drains for `limits.drain_ms` and then closes; one that takes longer than this for it hangs and is killed."""
@@ -104,7 +106,8 @@ def start_process(layout: Layout, node: NodeId, command: NodeCommand = serve_com
     try:
         log.touch(mode=0o640)
         log_offset = log.stat().st_size
-        pid = os.posix_spawn(
+        spawn = partial(
+            os.posix_spawn,
             arguments[0],
             arguments,
             os.environ,
@@ -113,10 +116,13 @@ def start_process(layout: Layout, node: NodeId, command: NodeCommand = serve_com
                 (os.POSIX_SPAWN_OPEN, 1, str(log), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o640),
                 (os.POSIX_SPAWN_DUP2, 1, 2),
             ],
-            setsid=True,
             setsigdef=_DEFAULT_SIGNALS,
             setsigmask=(),
         )
+        try:
+            pid = spawn(setsid=True)
+        except NotImplementedError:  # a Python as `linux.py` names them; a group of its own keeps Ctrl-C away too
+            pid = spawn(setpgroup=0)
     except OSError as error:
         raise CommandError(
             "the node's process cannot be started",
@@ -187,7 +193,7 @@ def reap(pid: int, *, wait_ms: int = 0) -> int | None:
     A process loses its arguments in /proc a moment before it can be reaped; `wait_ms` bridges that.
     """
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except ProcessLookupError:
         return None
     try:
@@ -299,7 +305,7 @@ def _open_process(layout: Layout, node: NodeId) -> int | None:
     pid = _read_pid(layout.pid_file(node))
     if pid is not None:
         with contextlib.suppress(ProcessLookupError, OverflowError):
-            descriptor = os.pidfd_open(pid)
+            descriptor = pidfd_open(pid)
             if is_serving(pid, layout.config_file(node)):
                 return descriptor
             os.close(descriptor)
@@ -324,7 +330,7 @@ def _forget(layout: Layout, node: NodeId) -> None:
 
 def _send(node: NodeId, descriptor: int, number: signal.Signals) -> None:
     try:
-        signal.pidfd_send_signal(descriptor, number)
+        pidfd_send_signal(descriptor, number)
     except ProcessLookupError:
         return
     except PermissionError as error:

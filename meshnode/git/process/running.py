@@ -24,6 +24,7 @@ from types import TracebackType
 from typing import IO, Final, Self
 
 from meshnode.base.errors import DeadlineExceeded
+from meshnode.linux import pidfd_open
 from meshnode.telemetry.access import notes_here
 
 PIPE_BYTES: Final = 1 << 20
@@ -87,7 +88,7 @@ class GitProcess:
         self._is_feed_last = False
         """The input ends with what is fed."""
         try:
-            self._pidfd = os.pidfd_open(process.pid)
+            self._pidfd = pidfd_open(process.pid)
         except OSError:  # out of descriptors: nothing can watch it, so it must not run
             self.terminate()
             process.wait()

@@ -24,6 +24,7 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.paths import TreePath, directories_above
 from meshnode.core.round import ReplicaKey
 from meshnode.git.process.queries import Queries
+from meshnode.linux import memfd_create
 from meshnode.ports import Attribute, EntryKind, TreeEntry
 
 DEADLINE_MS: Final = 30_000
@@ -91,7 +92,7 @@ async def _index(files: Sequence[TreeEntry]) -> AsyncIterator[dict[str, str]]:
 
 
 def _memory_file(data: bytes) -> BinaryIO:
-    file = os.fdopen(os.memfd_create("index"), "wb")
+    file = os.fdopen(memfd_create("index"), "wb")
     file.write(data)
     file.flush()
     return file

@@ -49,6 +49,22 @@ def test_a_started_process_is_found_in_its_own_session_and_stopped(layout: Layou
     assert reap(os.getppid()) is None
 
 
+def test_a_python_that_cannot_spawn_into_a_session_gives_a_node_a_group_of_its_own(
+    layout: Layout, cluster: ClusterFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def spawn(*arguments, setsid: bool = False, spawn=os.posix_spawn, **options) -> int:
+        if setsid:
+            raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
+        return spawn(*arguments, **options)
+
+    monkeypatch.setattr(os, "posix_spawn", spawn)
+    started = start_process(layout, N1, fake_command())
+    assert os.getpgid(started.pid) == started.pid
+    wait_until_ready(layout, cluster.nodes[:1], [started])
+    assert stop_processes(layout, [N1]) == {N1: "stopped"}
+    assert reap(started.pid) == 0
+
+
 def test_a_process_is_found_and_stopped_by_another_name_of_its_directory(
     layout: Layout, cluster: ClusterFile, tmp_path: Path
 ) -> None:
