@@ -28,6 +28,8 @@ log = logging.getLogger("meshnode.git")
 
 FILES_MAX: Final = 200
 """Of one replica: whoever reads there waits until they are written."""
+ROUNDS_A_TURN: Final = FILES_MAX // 8
+"""A round brings two files, and they wait for two turns. At `FILES_MAX` a round would have to write them, each by itself."""
 _LOCKS: Final = 64
 
 Join = Callable[[Files], Sequence[FileState]]
@@ -75,6 +77,10 @@ class DeferredFiles:
         """Note that somebody wanted the files, who may well come again."""
         for rounds in self._rounds:
             rounds.pop(key, None)
+
+    def is_turn_due(self) -> bool:
+        """Whether a replica has had so many rounds in this turn that its files must not wait longer."""
+        return max(self._rounds[0].copy().values(), default=0) >= ROUNDS_A_TURN
 
     def turn(self) -> None:
         """Forget the rounds before the last turn."""

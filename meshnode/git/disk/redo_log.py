@@ -77,7 +77,7 @@ class RedoLog:
 
     def is_turn_due(self) -> bool:
         """Whether so much was logged since the last `turn` that the next one must not wait: the log holds what two of them bring."""
-        return self._segments.open_bytes() >= BYTES_MAX // 4
+        return self._segments.open_bytes() >= BYTES_MAX // 4 or self.deferred.is_turn_due()
 
     def holds(self, key: ReplicaKey | None = None) -> bool:
         """Whether the log has something of a replica; of None: anything at all."""

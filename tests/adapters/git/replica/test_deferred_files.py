@@ -57,6 +57,17 @@ async def test_a_push_changes_the_log_alone(busy: Node) -> None:
     await busy.check(ALL + 1)
 
 
+async def test_a_turn_is_due_long_before_a_round_would_have_to_write_the_files(node: Node) -> None:
+    for _ in range(3):
+        for _ in range(deferred_files.ROUNDS_A_TURN):
+            assert not node.replicas.redo.is_turn_due()
+            await node.push()
+            await node.stores.reader.references(KEY)
+        assert node.replicas.redo.is_turn_due()
+        node.replicas.redo.turn()
+    assert packs_of(node) <= WRITTEN + 2
+
+
 async def drain(chunks: AsyncIterator[bytes]) -> bytes:
     return b"".join([chunk async for chunk in chunks])
 
