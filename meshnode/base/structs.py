@@ -1,6 +1,6 @@
 """Frozen dataclasses that msgspec makes, compares and hashes: for the hundred values that a small write passes through.
 
-A frozen dataclass sets each field past its own guard, in Python; a struct is made in a tenth of the time. `replace`, `fields`,
+A frozen dataclass sets each field past its own guard, in Python; a struct is made in a sixth of the time. `replace`, `fields`,
 `asdict`, patterns and pickling work as ever.
 
 Rule: a struct has no base, no heir and no weak reference, and `field` says nothing of a field but its default.
