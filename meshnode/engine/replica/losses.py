@@ -21,7 +21,7 @@ from meshnode.base.ids import Generation, NodeId, RepositoryName, RoundId
 from meshnode.core.keys import partition_key, record_key
 from meshnode.core.losses import ReplicaCondition, new_generation, obstacle_to_loss, record_after_loss
 from meshnode.core.record import Record, consistent_nodes, encode_record
-from meshnode.core.round import ReplicaKey, Round
+from meshnode.core.round import ReplicaKey, Round, unshared_round_id
 from meshnode.engine.ground.records import RecordAt, Records, listing_mark
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.participant import Participant
@@ -188,7 +188,7 @@ class DataLosses:
                 raise Fenced("this node's replica changed meanwhile; look again", node=self._own)
             if await disk.reader.digest_on_disk(key) != state.refs_digest:
                 raise Corrupt("references on disk are not those of the replica's generation", node=self._own)
-            round_id = RoundId(self._entropy.new_id())
+            round_id = unshared_round_id(self._entropy.new_id())
             wanted = replace(state, generation=plan.new_generation, round_id=round_id, prepared=())
             log.error("data_loss_decided", extra=_audit(plan, round_id, actor))
             self._replicas.activity.note_inconsistent(key)
