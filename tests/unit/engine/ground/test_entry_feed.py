@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from meshnode.base.errors import CatalogUnavailable
 from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import CatalogCall, MemoryCatalog, Moment
-from meshnode.engine.ground.entry_feed import BUSY_PAUSE_MS, FULL_MS, GATHER_MS, PAGE, EntryFeed
+from meshnode.engine.ground.entry_feed import BUSY_GATHER_MS, BUSY_PAUSE_MS, FULL_MS, GATHER_MS, PAGE, EntryFeed
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.ports import Delete, Put
 from tests.sim.virtual_time import VirtualClock, run_virtual
@@ -104,6 +104,20 @@ def test_the_first_reading_gives_way_while_the_node_is_busy() -> None:
         scene.is_busy = False
         await scene.clock.sleep(BUSY_PAUSE_MS // 2)
         assert scene.follower.is_complete
+
+    play(story)
+
+
+def test_a_busy_node_reads_an_entry_that_keeps_changing_less_often_and_misses_no_last_change() -> None:
+    async def story(scene: Scene) -> None:
+        scene.start()
+        await scene.clock.sleep(SOON_MS)
+        scene.is_busy = True
+        for number in range(10):
+            await scene.put(one=str(number))
+            await scene.clock.sleep(BUSY_GATHER_MS // 5 + 1)
+        assert scene.follower.taken == 2 * ["things/one"]
+        assert scene.follower.known["things/one"] == b"9"
 
     play(story)
 
