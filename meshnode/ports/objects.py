@@ -110,7 +110,10 @@ class Objects(Protocol):
         ...
 
     def memory(self, key: ReplicaKey) -> Callable[[ObjectId], RawObject | None]:
-        """What finds objects whose content is in memory; nothing is asked. To be used before the loop runs again."""
+        """What finds objects whose content is in memory; nothing is asked.
+
+        Once the loop has run again, what it finds is still the object's content, but says no more that the replica has it.
+        """
         ...
 
     def stream(

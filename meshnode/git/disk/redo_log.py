@@ -76,7 +76,7 @@ class RedoLog:
         return self._failure is None and self._segments.size_bytes() < BYTES_MAX and self.is_allowed()
 
     def is_turn_due(self) -> bool:
-        """Whether so much was logged since the last `turn` that the next one must not wait: the log holds what two of them bring."""
+        """Whether so much was logged since the last `turn` that the next one must not wait: in all, or of one replica."""
         return self._segments.open_bytes() >= BYTES_MAX // 4 or self.deferred.is_turn_due()
 
     def holds(self, key: ReplicaKey | None = None) -> bool:
