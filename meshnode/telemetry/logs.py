@@ -13,7 +13,8 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Mapping
+import time
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar, Token
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -22,7 +23,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from meshnode.base.quick_json import format_ascii_json
-from meshnode.telemetry.redaction import redact
+from meshnode.telemetry.redaction import is_harmless, redact
 
 ROOT: Final = "meshnode"
 
@@ -36,12 +37,13 @@ LEVELS: Final = {
     "error": logging.ERROR,
 }
 
+_LEVEL_NAMES: Final = {level: name for name, level in LEVELS.items()}
+
 CONTEXT: Final[dict[str, ContextVar[str]]] = {
     name: ContextVar(f"meshnode_{name}", default="") for name in ("request_id", "node", "repository", "round")
 }
 
-_SHORT: Final = 80
-_AS_THEY_ARE: Final = frozenset({int, bool, type(None)})
+_SIMPLE: Final = frozenset({str, int, bool, type(None)})
 _FIXED: Final = frozenset({"time", "level", "logger", "event", "traceback"})
 """What a field cannot pass for; it gets an underscore."""
 
@@ -86,12 +88,18 @@ class EventLogger:
         self._log(logging.ERROR, event, fields, error)
 
     def _log(self, level: int, event: str, fields: Mapping[str, object], error: BaseException | None = None) -> None:
-        if self._target.isEnabledFor(level):
-            # Not `Logger.log`: it searches the stack for a file and a line, which no line of ours shows.
-            raised = None if error is None else (type(error), error, error.__traceback__)
-            record = _Event(self._target.name, level, "", 0, event, None, raised)
-            record.fields = fields
-            self._target.handle(record)
+        target = self._target
+        if not target.isEnabledFor(level):
+            return
+        only = _SINK.handler
+        if error is None and only is not None and only.is_alone_for(target):
+            only.write(_format, time.time(), _LEVEL_NAMES[level], target.name, event, fields)
+            return
+        # Not `Logger.log`: it searches the stack for a file and a line, which no line of ours shows.
+        raised = None if error is None else (type(error), error, error.__traceback__)
+        record = _Event(target.name, level, "", 0, event, None, raised)
+        record.fields = fields
+        target.handle(record)
 
 
 def logger(name: str) -> EventLogger:
@@ -126,26 +134,35 @@ class JsonFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """The record as one line of JSON, secrets taken out."""
-        line: dict[str, Any] = {
-            "time": f"{_second(int(record.created))}.{int(record.created % 1 * 1_000):03}Z",
-            "level": record.levelname.lower(),
-            "logger": record.name,
-            "event": _event(record),
-        }
-        for name, variable in CONTEXT.items():
-            value = variable.get()
-            if value:
-                line[name] = value
-        for name, value in _fields_of(record).items():
-            kind = type(value)
-            if kind in _AS_THEY_ARE:
-                plain = value
-            else:
-                plain = _short_text(name, value) if kind is str and len(value) <= _SHORT else _plain(name, value)
-            line[f"{name}_" if name in _FIXED else name] = plain
-        if record.exc_info and record.exc_info[0] is not None:
-            line["traceback"] = redact(self.formatException(record.exc_info))[-8 * FIELD_CHARACTERS_MAX :]
-        return format_ascii_json(line)
+        trace = self.formatException(record.exc_info) if record.exc_info and record.exc_info[0] is not None else ""
+        return _format(
+            record.created, record.levelname.lower(), record.name, _event(record), _fields_of(record), trace=trace
+        )
+
+
+def _format(time_s: float, level: str, source: str, event: str, fields: Mapping[str, Any], *, trace: str = "") -> str:
+    """A line as it comes where one look at all of it finds nothing to take out."""
+    if not _FIXED.isdisjoint(fields):
+        fields = {f"{name}_" if name in _FIXED else name: value for name, value in fields.items()}
+    fields = {
+        **fields,
+        **{name: _plain(name, value) for name, value in fields.items() if type(value) not in _SIMPLE},
+    }
+    line: dict[str, Any] = {
+        "time": f"{_second(int(time_s))}.{int(time_s % 1 * 1_000):03}Z",
+        "level": level,
+        "logger": source,
+        "event": event,
+        **{name: value for name, variable in CONTEXT.items() if (value := variable.get())},
+        **fields,
+    }
+    if trace:
+        line["traceback"] = redact(trace)[-8 * FIELD_CHARACTERS_MAX :]
+    text = format_ascii_json(line)
+    if len(text) <= FIELD_CHARACTERS_MAX and "\\u" not in text and is_harmless(text):
+        return text
+    texts = {name: _plain(name, value) for name, value in fields.items() if type(value) is str}
+    return format_ascii_json({**line, "event": _text(event), **texts})
 
 
 def _fields_of(record: logging.LogRecord) -> Mapping[str, Any]:
@@ -165,21 +182,35 @@ class _Surviving(logging.StreamHandler[Any]):
 
     _unreported = 0
 
-    def emit(self, record: logging.LogRecord) -> None:
-        lost = self._unreported
-        try:
-            super().emit(record)
-        except OSError:  # the file could not even be opened again
-            self.handleError(record)
-        if lost and self._unreported == lost:
-            self._unreported = 0
-            super().emit(_lost_record(lost))
-            self._unreported += lost if self._unreported else 0
+    def is_alone_for(self, source: logging.Logger) -> bool:
+        """Whether nobody else would see the records of a logger: then none has to be made."""
+        while source.parent is not None:
+            if source.handlers or source.filters or not source.propagate:
+                return False
+            source = source.parent
+        return source.handlers == [self]
 
-    def handleError(self, record: logging.LogRecord) -> None:  # noqa: N802 - logging's name
-        del record
-        self._unreported += 1
-        _LOST.lines += 1
+    def emit(self, record: logging.LogRecord) -> None:
+        self.write(self.format, record)
+
+    def write(self, make_line: Callable[..., str], *arguments: object) -> None:
+        """Write a line through to the system."""
+        assert self.lock is not None
+        with self.lock:
+            if self._put(make_line, arguments) and (lost := self._unreported):
+                self._unreported = 0
+                if not self._put(_format, (time.time(), "error", __name__, "log_lines_lost", {"lines": lost})):
+                    self._unreported += lost
+
+    def _put(self, make_line: Callable[..., str], arguments: tuple[object, ...]) -> bool:
+        try:
+            self.stream.write(f"{make_line(*arguments)}\n")
+            self.stream.flush()
+        except Exception:  # noqa: BLE001 - whoever logs goes on
+            self._unreported += 1
+            _SINK.lost += 1
+            return False
+        return True
 
 
 class _StreamHandler(_Surviving):
@@ -190,28 +221,19 @@ class _FileHandler(_Surviving, logging.FileHandler):
     pass
 
 
-class _Lost:
-    lines = 0
+class _Sink:
+    """Where this process logs to."""
+
+    handler: _Surviving | None = None
+    lost = 0
 
 
-_LOST: Final = _Lost()
+_SINK: Final = _Sink()
 
 
 def lines_lost() -> int:
     """Lines that this process could not write to its log, since it started."""
-    return _LOST.lines
-
-
-def _lost_record(lost: int) -> logging.LogRecord:
-    return logging.makeLogRecord(
-        {
-            "name": __name__,
-            "levelno": logging.ERROR,
-            "levelname": "ERROR",
-            "msg": "log_lines_lost",
-            "fields": {"lines": lost},
-        }
-    )
+    return _SINK.lost
 
 
 def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = None) -> logging.Handler:
@@ -220,7 +242,7 @@ def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = No
     Calling it again replaces what it set before. Close the returned handler at exit (or `close_logging`).
     The file is opened for appending and may be rotated by copy-and-truncate.
     """
-    handler: logging.Handler
+    handler: _Surviving
     if file:
         path = Path(file)
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -231,6 +253,7 @@ def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = No
     close_logging()
     root = logging.getLogger()
     root.addHandler(handler)
+    _SINK.handler = handler
     root.setLevel(max(LEVELS[level], logging.WARNING))  # libraries: only what went wrong
     logging.getLogger(ROOT).setLevel(LEVELS[level])
     logging.captureWarnings(capture=True)
@@ -241,6 +264,7 @@ def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = No
 
 def close_logging() -> None:
     """Take back what `configure_logging` set up."""
+    _SINK.handler = None
     root = logging.getLogger()
     for handler in list(root.handlers):
         if isinstance(handler.formatter, JsonFormatter):
@@ -252,12 +276,6 @@ def close_logging() -> None:
 @lru_cache(2)
 def _second(since_1970_s: int) -> str:
     return f"{datetime.fromtimestamp(since_1970_s, UTC):%Y-%m-%dT%H:%M:%S}"
-
-
-@lru_cache(1_024)
-def _short_text(name: str, value: str) -> str:
-    """`redact` for what most lines repeat: methods, callers, outcomes."""
-    return redact(value, name=name)
 
 
 def _plain(name: str, value: object) -> object:
@@ -274,13 +292,9 @@ def _plain(name: str, value: object) -> object:
     return redact(_text(value), name=name)
 
 
-def _name(event: str) -> str:
-    return _short_text("", event) if len(event) <= _SHORT else _text(event)
-
-
 def _event(record: logging.LogRecord) -> str:
     try:
-        return _name(record.msg) if type(record.msg) is str and not record.args else _text(record.getMessage())
+        return record.msg if type(record.msg) is str and not record.args else _text(record.getMessage())
     except (TypeError, ValueError):  # a library's arguments do not fit its format
         return _text(record.msg)
 

@@ -41,6 +41,28 @@ _BARE: Final = re.compile("eyJ|mesh-join-")
 """How secrets begin that are known by their own look: a JSON Web Token, the secret of an invitation."""
 
 
+_SIGNS: Final = (
+    "-----begin ",
+    "eyj",
+    "mesh-join-",
+    "bearer",
+    "basic",
+    "authorization",
+    "passw",
+    "secret",
+    "token",
+    "cookie",
+    "private",
+    "://",
+)
+"""Each of `_PATTERNS` and `_SECRET_NAMES` has one of these, in whatever case."""
+
+
+def is_harmless(text: str) -> bool:
+    """Whether `redact` would leave every part of `text` as it is, under any name that stands in it. False says nothing."""
+    return text.isascii() and not any(map(text.lower().__contains__, _SIGNS))
+
+
 def redact(text: str, *, name: str = "") -> str:
     """`text` without secrets; all of it goes where the field's `name` says that it is one."""
     if name and _is_secret(name):

@@ -9,7 +9,6 @@ to another node unchanged.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import replace
@@ -20,13 +19,13 @@ from meshnode.base.iterators import closing, once
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.ports import Transport, TransportReply, TransportRequest
 from meshnode.rpc.pipeline.call import Answer, Call, first_message, request_id_of
-from meshnode.telemetry.logs import bound
+from meshnode.telemetry.logs import bound, logger
 from meshnode.v1 import transport_pb2
 from meshnode.wire.reads import position_message
 from meshnode.wire.status import packed_error, status_of
 from meshnode.wire.transport import CHUNK_BYTES_MAX, REQUEST_ID_KEY, SMALL_PACKS_MAX, request_of, service_of
 
-log = logging.getLogger("meshnode.rpc")
+_LOG: Final = logger("meshnode.rpc")
 
 REPOSITORY_CHARS_MAX: Final = 300
 """How much of a repository's name goes into the log before it is checked."""
@@ -103,12 +102,10 @@ class TransportServicer:
                 made = reply.outcome.generation
                 if made is not None:
                     report.made.CopyFrom(position_message(made, reply.node, reply.repository))
-                log.info(
-                    "small_push_led", extra={"repository": request.name, "actor": request.actor, "generation": made}
-                )
-            except Exception as error:
+                _LOG.info("small_push_led", repository=request.name, actor=request.actor, generation=made)
+            except Exception as error:  # noqa: BLE001 - it is this push's alone
                 if not isinstance(error, MeshError):
-                    log.exception("small_push_failed")
+                    _LOG.exception("small_push_failed", error)
                 status = status_of(error)
                 report.code, report.detail = status.code.name, status.detail
                 report.error = packed_error(status)

@@ -20,9 +20,15 @@ from meshnode.telemetry.logs import JsonFormatter, bind, bound, close_logging, c
 EVENTS = logger("meshnode.engine")
 
 
-@pytest.fixture
-def lines() -> Iterator[io.StringIO]:
+@pytest.fixture(params=["as the only handler", "beside another"])
+def lines(request, monkeypatch) -> Iterator[io.StringIO]:
     """Where lines go while a test runs."""
+    if request.param == "as the only handler":  # pytest adds its own after the fixtures have run
+        add = logging.getLogger().addHandler
+        monkeypatch.setattr(logging.getLogger(), "handlers", [])
+        monkeypatch.setattr(
+            logging.getLogger(), "addHandler", lambda one: isinstance(one.formatter, JsonFormatter) and add(one)
+        )
     root, ours = logging.getLogger(), logging.getLogger("meshnode")
     levels = root.level, ours.level
     stream = io.StringIO()
@@ -196,3 +202,21 @@ def test_whatever_is_logged_is_one_line_of_json(event: str, fields: dict[str, An
     line = JsonFormatter().format(record)
     assert "\n" not in line
     assert json.loads(line, parse_constant=pytest.fail)["level"] == "info"
+
+
+def test_a_field_that_holds_itself_loses_its_line_and_nothing_else(lines: io.StringIO) -> None:
+    circle = []
+    circle.append(circle)
+    EVENTS.info("lost", circle=circle)
+    EVENTS.info("next")
+    assert [line["event"] for line in parsed(lines)] == ["next", "log_lines_lost"]
+
+
+def test_a_handler_of_somebody_else_sees_every_event(lines: io.StringIO) -> None:
+    theirs = io.StringIO()
+    handler = logging.StreamHandler(theirs)
+    logging.getLogger("meshnode").addHandler(handler)
+    EVENTS.info("seen")
+    logging.getLogger("meshnode").removeHandler(handler)
+    assert theirs.getvalue() == "seen\n"
+    assert [line["event"] for line in parsed(lines)] == ["seen"]

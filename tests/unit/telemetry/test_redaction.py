@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from meshnode.auth.invitations import InvitationSecret
 from meshnode.auth.jwt import JwtEncoder
 from meshnode.auth.keys import PrivateKey
-from meshnode.telemetry.redaction import REDACTED, redact
+from meshnode.telemetry.redaction import REDACTED, is_harmless, redact
 
 KEY = PrivateKey.generate()
 TOKEN = JwtEncoder(KEY).encode({"iss": "app:web"})
@@ -92,3 +92,43 @@ def test_ordinary_text_stays_as_it_is(text: str) -> None:
 @given(st.text(max_size=50), st.text(max_size=50))
 def test_token_is_gone_between_any_other_words(before: str, after: str) -> None:
     assert TOKEN.split(".")[2][:60] not in redact(f"{before} {TOKEN} {after}")
+
+
+WORDS = [
+    "Authorization",
+    "proxy-authorization",
+    "PassWord",
+    "passwd",
+    "SECRET",
+    "token",
+    "Set-Cookie",
+    "private_key",
+    "Bearer",
+    "BASIC",
+    "eyJ",
+    "mesh-join-",
+    "abcdefgh",
+    "ſecret",
+    "toKen",
+    "http",
+    "://",
+    "@",
+    "=",
+    ":",
+    '"',
+    "_",
+]
+
+
+@given(st.lists(st.sampled_from([*WORDS, " ", "-----BEGIN PRIVATE KEY-----"]), max_size=4), st.sampled_from(WORDS))
+def test_what_is_called_harmless_has_nothing_to_take_out(words: list[str], name: str) -> None:
+    text = "".join(words)
+    assert not is_harmless(text) or redact(text) == text
+    assert not is_harmless(name) or redact("value", name=name) == "value"
+
+
+@pytest.mark.parametrize("word", WORDS)
+@pytest.mark.parametrize("form", ["{}=abcdefgh", "{} abcdefgh", "{}abcdefgh@"])
+def test_no_kind_of_secret_is_called_harmless(word: str, form: str) -> None:
+    text = form.format(word)
+    assert not is_harmless(text) or redact(text) == text
