@@ -94,18 +94,23 @@ class GrpcPeers:
         self._whole = WholeRounds(self._carry_whole)
 
     async def prepare(self, node: NodeId, opening: StageOpen, messages: AsyncIterator[StageMessage]) -> Vote:
-        """Send objects and the round, together where they are few; the participant's vote."""
-        first = await _first(messages)
-        if isinstance(first, StagePrepare) and is_short(first) and self._has_whole_rounds():
-            await close(messages)
-            return await self._whole.prepare(node, first)
-        messages = _chained(first, messages)
+        """Stream objects and the round; the participant's vote."""
         answer = b""
         async with self._stream(node, "Prepare", _prepare(opening, messages), self._timeouts.transfer_ms) as stream:
             async for body in stream:
                 answer = body
         with _believing(node):
             return vote_of(parse(pb.PrepareResponse, answer))
+
+    def begin_whole(self, node: NodeId, stage: StagePrepare) -> asyncio.Future[Vote] | None:
+        """Send a short round in one message, with others that wait."""
+        return self._whole.prepare(node, stage) if is_short(stage) and self._has_whole_rounds() else None
+
+    def begin_commit(self, node: NodeId, round_: Round) -> asyncio.Future[None] | None:
+        """Have word of a published round go with the next ones."""
+        if not self._has_whole_rounds():
+            return None
+        return self._whole.commit(node, round_.key, round_.round_id, round_.generation)
 
     async def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:
         """Tell a participant that its round is published, so that it applies it."""
@@ -267,26 +272,6 @@ def request_metadata() -> tuple[tuple[str, str], ...]:
     """What lets another node's log name the request that a call is made for; nothing where none is under way."""
     request_id = CONTEXT["request_id"].get()
     return ((REQUEST_ID_KEY, request_id),) if request_id else ()
-
-
-async def _first(messages: AsyncIterator[StageMessage]) -> StageMessage:
-    """The first message of a round; without one, `messages` is closed."""
-    try:
-        return await anext(messages)
-    except StopAsyncIteration:
-        raise InvalidRequest("a round has no message") from None
-    except BaseException:
-        await close(messages)
-        raise
-
-
-async def _chained(first: StageMessage, rest: AsyncIterator[StageMessage]) -> AsyncIterator[StageMessage]:
-    try:
-        yield first
-        async for message in rest:
-            yield message
-    finally:
-        await close(rest)
 
 
 async def _prepare(opening: StageOpen, messages: AsyncIterator[StageMessage]) -> AsyncIterator[bytes]:

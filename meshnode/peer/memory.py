@@ -90,6 +90,12 @@ class MemoryPeers:
         target = self._target(node)
         return await self._answered(node, target.prepare(opening, self._over_link(node, messages)))
 
+    def begin_whole(self, node: NodeId, stage: StagePrepare) -> None:
+        """Every round goes by `prepare`."""
+
+    def begin_commit(self, node: NodeId, round_: Round) -> None:
+        """Every word goes by `commit`."""
+
     async def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:
         """Tell a participant that its round is published."""
         await self._answered(node, self._target(node).commit(key, round_id, generation))

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import field
 from functools import partial
 from typing import Any, Final
@@ -55,10 +55,6 @@ Call = Callable[[NodeId, bytes], Awaitable[bytes]]
 """Sends a `PrepareWholeRequest`, gives the response. Raises MeshError."""
 
 
-class _VoteIsSlow(Exception):
-    """The participant has not voted yet, and other rounds wait for its answer."""
-
-
 def _future() -> asyncio.Future[Any]:
     return asyncio.get_running_loop().create_future()
 
@@ -76,8 +72,14 @@ class _Round:
 class _Published:
     """Word of a published round that waits to be heard."""
 
-    message: pb.CommitRequest
+    key: ReplicaKey
+    round_id: RoundId
+    generation: Generation
     heard: asyncio.Future[None] = field(default_factory=_future)
+
+    def message(self) -> pb.CommitRequest:
+        """The word itself; most of it is never said."""
+        return pb.CommitRequest(key=key_message(self.key), round_id=self.round_id, generation=self.generation)
 
 
 @dataclass(eq=False, slots=True)
@@ -135,20 +137,21 @@ class WholeRounds:
         self._last: LruCache[RepositoryId, tuple[RoundId, float, bool]] = LruCache(REPOSITORIES_MAX)
         """The last round of each repository, when it went out, and whether it followed soon after the one before."""
 
-    async def prepare(self, node: NodeId, stage: StagePrepare) -> Vote:
-        """Have `node` vote on a round. Raises MeshError as `Peers.prepare`."""
+    def prepare(self, node: NodeId, stage: StagePrepare) -> asyncio.Future[Vote]:
+        """The vote of `node` on a round, or a MeshError as of `Peers.prepare`. Whoever does not want it any more cancels it."""
         round_ = self._newest = _Round(stage, self._message_of(stage))
+        round_.vote.add_done_callback(partial(self._leave, round_))
         line = self._lines[node]
-        line.add(round_, is_held=self._gathering.enter(stage.round.round_id))
-        try:
+        is_held = self._gathering.enter(stage.round.round_id)
+        line.add(round_, is_held=is_held)
+        if not is_held:
             self._send(node, line)
-            return await round_.vote
-        except _VoteIsSlow:
-            return await self._ask_alone(node, round_.message)
-        finally:
-            self._gathering.leave(stage.round.round_id)
-            if self._newest is round_:
-                self._newest = None
+        return round_.vote
+
+    def _leave(self, round_: _Round, _vote: object) -> None:
+        self._gathering.leave(round_.stage.round.round_id)
+        if self._newest is round_:
+            self._newest = None
 
     def _message_of(self, stage: StagePrepare) -> pb.WholeRound:
         if self._newest is not None and self._newest.stage is stage:
@@ -162,25 +165,32 @@ class WholeRounds:
             line.held.clear()
             self._send(node, line)
 
-    async def _ask_alone(self, node: NodeId, message: pb.WholeRound) -> Vote:
+    def _ask_again(self, node: NodeId, round_: _Round) -> None:
         """Ask for a slow vote until it is there; whoever leads the round says how long that may take."""
-        request = pb.PrepareWholeRequest(rounds=[message], alone=True).SerializeToString()
-        while True:
-            (result,) = _results(node, await self._call(node, request), 1)
-            if isinstance(result, Vote):
-                return result
-            if result is not None:
-                raise result
+        asking = asyncio.create_task(self._ask_alone(node, round_), name=f"slow-vote-{node}")
+        round_.vote.add_done_callback(lambda _: asking.cancel())
 
-    async def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:
-        """Tell `node` that a round is published. Raises MeshError as `Peers.commit`."""
-        published = _Published(pb.CommitRequest(key=key_message(key), round_id=round_id, generation=generation))
+    async def _ask_alone(self, node: NodeId, round_: _Round) -> None:
+        request = pb.PrepareWholeRequest(rounds=[round_.message], alone=True).SerializeToString()
+        try:
+            while not round_.vote.done():
+                (result,) = _results(node, await self._call(node, request), 1)
+                if result is not None:
+                    _end(round_.vote, result)
+        except MeshError as error:
+            _end(round_.vote, error)
+        finally:
+            round_.vote.cancel()
+
+    def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> asyncio.Future[None]:
+        """Tell `node` that a round is published; ends as `Peers.commit` does."""
+        published = _Published(key, round_id, generation)
         line = self._lines[node]
         line.published.append(published)
         last = self._last.get(key.repository)
         wait_ms = SUCCESSOR_MS if line.is_busy or (last is not None and last[2]) else COMPANY_MS
         line.wait_until(asyncio.get_running_loop().time() + wait_ms / 1_000, partial(self._end_wait, node, line))
-        await published.heard
+        return published.heard
 
     def _end_wait(self, node: NodeId, line: _Line) -> None:
         line.end_wait()
@@ -234,19 +244,21 @@ class WholeRounds:
             bases = {round_.stage.round.base_round_id for round_ in rounds}
             request = pb.PrepareWholeRequest(
                 rounds=[round_.message for round_ in rounds],
-                published=[one.message for one in published if one.message.round_id not in bases],
+                published=[one.message() for one in published if one.round_id not in bases],
             )
             answer = await self._call(node, request.SerializeToString())
             for round_, result in zip(rounds, _results(node, answer, len(rounds)), strict=True):
-                if isinstance(result, Vote):
-                    _end(round_.vote, result)
+                if result is None:
+                    self._ask_again(node, round_)
                 else:
-                    _fail([round_.vote], result or _VoteIsSlow())
+                    _end(round_.vote, result)
             for one in published:
                 _end(one.heard, None)
         except MeshError as error:
-            _fail((round_.vote for round_ in rounds), error)
-            _fail((one.heard for one in published), error)
+            for round_ in rounds:
+                _end(round_.vote, error)
+            for one in published:
+                _end(one.heard, error)
         except BaseException:
             for round_ in rounds:
                 round_.vote.cancel()
@@ -279,13 +291,11 @@ def _results(node: NodeId, answer: bytes, count: int) -> list[Vote | MeshError |
 
 
 def _end(waiting: asyncio.Future[Any], result: object) -> None:
-    if not waiting.done():
+    """Give a result; or an error, as a copy since facts are added to it. Whoever waited may be gone."""
+    if waiting.done():
+        return
+    if isinstance(result, MeshError):
+        waiting.set_exception(result.copy())
+        waiting.exception()
+    else:
         waiting.set_result(result)
-
-
-def _fail(waiting: Iterable[asyncio.Future[Any]], error: Exception) -> None:
-    """Give each an error of its own, since facts are added to it; whoever waited may be gone."""
-    for one in waiting:
-        if not one.done():
-            one.set_exception(error.copy() if isinstance(error, MeshError) else error)
-            one.exception()

@@ -125,8 +125,16 @@ class Peers(Protocol):
         """Stream objects and the round; the participant's vote. A stream that breaks off is no vote."""
         ...
 
+    def begin_whole(self, node: NodeId, stage: StagePrepare) -> asyncio.Future[Vote] | None:
+        """`prepare` for a round that has its objects with it, at less than a task costs. None: it must go by `prepare`."""
+        ...
+
     async def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:
         """Tell a participant that its round is published."""
+        ...
+
+    def begin_commit(self, node: NodeId, round_: Round) -> asyncio.Future[None] | None:
+        """`commit` in the same way."""
         ...
 
     async def abort(self, node: NodeId, key: ReplicaKey, round_id: RoundId) -> None:

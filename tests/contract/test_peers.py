@@ -111,12 +111,18 @@ async def test_prepare_of_a_round_without_objects(world: World) -> None:
     assert world.replication.stages == [StagePrepare(some_round(0))]
 
 
-async def test_a_round_that_has_all_its_objects_with_it_arrives_whole_or_in_pieces(world: World) -> None:
+async def _vote(peers: Peers, node: NodeId, stage: StagePrepare) -> Vote:
+    """As a coordinator asks for it."""
+    return await (peers.begin_whole(node, stage) or peers.prepare(node, OPENING, _stages(stage)))
+
+
+@pytest.mark.parametrize("ask", [_vote, lambda peers, node, stage: peers.prepare(node, OPENING, _stages(stage))])
+async def test_a_round_that_has_all_its_objects_with_it_arrives_whole_or_in_pieces(world: World, ask) -> None:
     body = b"PACK" + bytes(8) + b"objects"
     tail = b"t" * 20
     fix = PackFix(pack_id=tail.hex(), header=body[:12], body_end=len(body), tail=tail, index_bytes=5)
     stage = StagePrepare(replace(some_round(), has_pack=True), WholePack(data=body + tail, fix=fix, index=b"index"))
-    assert await world.peers.prepare(N2, OPENING, _stages(stage)) == world.replication.vote
+    assert await ask(world.peers, N2, stage) == world.replication.vote
     if len(world.replication.stages) > 1:
         assert world.replication.stages == [
             StageChunk(body + tail),
@@ -234,6 +240,7 @@ async def _collect(peers: Peers, node: NodeId) -> object:
 
 CALLS: dict[str, Call] = {
     "prepare": lambda peers, node: peers.prepare(node, OPENING, _stages(StagePrepare(some_round()))),
+    "whole": lambda peers, node: _vote(peers, node, StagePrepare(some_round())),
     "commit": lambda peers, node: peers.commit(node, KEY, ROUND_ID, Generation(42)),
     "abort": lambda peers, node: peers.abort(node, KEY, ROUND_ID),
     "describe": lambda peers, node: peers.describe(node, KEY, deep=False),

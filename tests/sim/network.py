@@ -133,6 +133,10 @@ class _Incoming:
         return await self._queue.get()
 
 
+async def _only(message: StageMessage) -> AsyncIterator[StageMessage]:
+    yield message
+
+
 Work = Callable[[NodeEngine], Coroutine[Any, Any, T]]
 
 
@@ -155,6 +159,22 @@ class SimPeers:
         finally:
             pump.cancel()
             await asyncio.wait({pump})
+
+    def begin_whole(self, node: NodeId, stage: StagePrepare) -> asyncio.Future[Vote] | None:
+        """The same for a round that has its objects with it; some go as a stream all the same, as they do to older programs."""
+        round_ = stage.round
+        if round_.generation % 4 == 0:
+            return None
+        opening = StageOpen(
+            key=round_.key, round_id=round_.round_id, object_format=round_.object_format, coordinator=self._own
+        )
+        return self._process.spawn(self.prepare(node, opening, _only(stage)))
+
+    def begin_commit(self, node: NodeId, round_: Round) -> asyncio.Future[Any] | None:
+        """`commit`, for the same rounds."""
+        if round_.generation % 4 == 0:
+            return None
+        return self._process.spawn(self.commit(node, round_.key, round_.round_id, round_.generation))
 
     async def _pump(
         self,

@@ -10,7 +10,6 @@ Once driving has begun it ends by itself within the bounds of its settings, whoe
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, assert_never
@@ -30,8 +29,9 @@ from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.participant import Participant
 from meshnode.engine.write.shipping import Shipment
 from meshnode.ports import Compare, Delete, Peers, Put, Vote, VoteKind
+from meshnode.telemetry.logs import logger
 
-log = logging.getLogger("meshnode.engine")
+_LOG: Final = logger("meshnode.engine")
 
 REREAD_PAUSE_MS: Final = 100
 """Pause between two looks at a catalog that does not answer."""
@@ -72,20 +72,19 @@ class RoundDriver:
         run = _Run(self, round_, at, shipment, names)
         finish = await run.drive()
         elapsed_ms = self.site.clock.monotonic_ms() - started_ms
-        log.info(
+        kind, outcome = round_.kind.value, finish.outcome.value
+        _LOG.info(
             "round_finished",
-            extra={
-                "repository": round_.repository,
-                "round": round_.round_id,
-                "kind": round_.kind.value,
-                "outcome": finish.outcome.value,
-                "generation": round_.generation,
-                "reason": finish.reason,
-                "excluded": sorted(finish.record.inconsistent) if finish.record else [],
-                "ms": elapsed_ms,
-            },
+            repository=round_.repository,
+            round=round_.round_id,
+            kind=kind,
+            outcome=outcome,
+            generation=round_.generation,
+            reason=finish.reason,
+            excluded=sorted(finish.record.inconsistent) if finish.record else [],
+            ms=elapsed_ms,
         )
-        self.site.meter.count_round(kind=round_.kind.value, outcome=finish.outcome.value)
+        self.site.meter.count_round(kind=kind, outcome=outcome)
         self.site.meter.time_round("total", elapsed_ms / 1000)
         return finish
 
@@ -207,7 +206,7 @@ class _Run:
         except NOT_APPLIED as error:
             self._events.put_nowait(rules.PublishRefused(str(error)))
         except MeshError as error:
-            log.warning("publish_unknown", extra={"round": self._round.round_id, "error": str(error)})
+            _LOG.warning("publish_unknown", round=self._round.round_id, error=str(error))
             self._events.put_nowait(rules.PublishUnknown())
         else:
             self._driver.site.meter.time_round("publish", (self._driver.site.clock.monotonic_ms() - begun_ms) / 1000)
@@ -220,7 +219,7 @@ class _Run:
             try:
                 self._at = await self._driver.records.read_at(self._round.repository, self._at.partition.partition)
             except MeshError as error:
-                log.info("record_not_read", extra={"round": self._round.round_id, "error": str(error)})
+                _LOG.info("record_not_read", round=self._round.round_id, error=str(error))
                 if self._driver.site.clock.monotonic_ms() >= deadline_ms:
                     self._events.put_nowait(rules.TimeUp())
                     return
@@ -238,7 +237,7 @@ class _Run:
                 [Compare(key, self._at.record_revision)], [Put(key, encode_record(record))]
             )
         except MeshError as error:
-            log.info("fence_failed", extra={"round": self._round.round_id, "error": str(error)})
+            _LOG.info("fence_failed", round=self._round.round_id, error=str(error))
             await self._driver.site.clock.sleep(REREAD_PAUSE_MS)
             revision = None
         self._events.put_nowait(rules.FenceFailed() if revision is None else rules.FenceDone())
@@ -259,12 +258,28 @@ class _Run:
         site, read_replicas = self._driver.site, self._shipment.read_replicas
         if (pause_ms := self._driver.settings.answer_first_ms) > 0:
             await site.clock.sleep(pause_ms)
+        telling: list[tuple[NodeId, asyncio.Future[None]]] = []
         for node in nodes:
-            if node != site.own:
-                tell = self._commit_at_read_replica if node in read_replicas else self._commit_at
-                site.supervisor.spawn(f"round-commit-{node}", tell(node))
-        if site.own in nodes:
-            await self._commit_here()
+            if node == site.own:
+                continue
+            if node in read_replicas:
+                site.supervisor.spawn(f"round-commit-{node}", self._commit_at_read_replica(node))
+            elif (heard := self._driver.peers.begin_commit(node, self._round)) is not None:
+                telling.append((node, heard))
+            else:
+                site.supervisor.spawn(f"round-commit-{node}", self._commit_at(node))
+        try:
+            if site.own in nodes:
+                await self._commit_here()
+            for node, heard in telling:
+                try:
+                    await heard
+                except MeshError:
+                    await site.clock.sleep(REREAD_PAUSE_MS)
+                    await self._commit_at(node, first_attempt=2)
+        finally:
+            for _, heard in telling:
+                heard.cancel()
 
     async def _commit_here(self) -> None:
         driver, round_ = self._driver, self._round
@@ -272,18 +287,18 @@ class _Run:
         try:
             await driver.participant.commit_to_end(round_.key, round_.round_id, round_.generation)
             driver.site.meter.time_round("commit", (driver.site.clock.monotonic_ms() - begun_ms) / 1000)
-        except MeshError:
-            log.exception("commit_failed_here", extra={"round": round_.round_id, "repository": round_.repository})
+        except MeshError as error:
+            _LOG.exception("commit_failed_here", error, round=round_.round_id, repository=round_.repository)
 
-    async def _commit_at(self, node: NodeId) -> None:
+    async def _commit_at(self, node: NodeId, first_attempt: int = 1) -> None:
         round_ = self._round
-        for attempt in range(1, TELL_TRIES + 1):
+        for attempt in range(first_attempt, TELL_TRIES + 1):
             try:
                 await self._driver.peers.commit(node, round_.key, round_.round_id, round_.generation)
                 return
             except MeshError as error:
                 if attempt == TELL_TRIES:
-                    log.info("commit_not_told", extra={"peer": node, "round": round_.round_id, "error": str(error)})
+                    _LOG.info("commit_not_told", peer=node, round=round_.round_id, error=str(error))
                     self._driver.on_unreachable(node)
                     return
                 await self._driver.site.clock.sleep(REREAD_PAUSE_MS * attempt)
@@ -302,12 +317,12 @@ class _Run:
             await asyncio.wait({self._voting})
         try:
             await driver.participant.abort(round_.key, round_.round_id)
-        except MeshError:
-            log.exception("abort_failed_here", extra={"round": round_.round_id, "repository": round_.repository})
+        except MeshError as error:
+            _LOG.exception("abort_failed_here", error, round=round_.round_id, repository=round_.repository)
 
     async def _abort_at(self, node: NodeId) -> None:
         """Once is enough: a participant that does not hear it fences the round off by itself."""
         try:
             await self._driver.peers.abort(node, self._round.key, self._round.round_id)
         except MeshError as error:
-            log.info("abort_not_told", extra={"peer": node, "round": self._round.round_id, "error": str(error)})
+            _LOG.info("abort_not_told", peer=node, round=self._round.round_id, error=str(error))

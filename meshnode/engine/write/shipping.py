@@ -1,6 +1,7 @@
 """Sends one round's objects to the other replicas while they still arrive, and gathers their votes.
 
     offer(message) --> one bounded queue a node --> Peers.prepare stream --> vote, or the reason there is none
+    a round that nothing went ahead of --> Peers.begin_whole --> the same, without queue or task
 
 A replica that cannot keep up slows the push down only as long as the quorum needs it, and for a minute a message at most:
 where enough others are left it is let go, and publishing excludes it. A read replica is hardly waited for at all; but once its round is
@@ -12,7 +13,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import suppress
-from typing import Final, Self
+from functools import partial
+from typing import Any, Final, Self
 
 from meshnode.base.errors import MeshError, PeerUnavailable
 from meshnode.base.ids import BEGINNING, Generation, NodeId, RoundId
@@ -28,6 +30,7 @@ from meshnode.ports import (
     StageMessage,
     StageOpen,
     StagePrepare,
+    Vote,
     VoteKind,
     WholePack,
 )
@@ -75,10 +78,10 @@ class Shipment:
         self._let: set[NodeId] = set()
         """Read replicas whose streams may outlive the round."""
         self._on_unreachable = on_unreachable
-        self._queues: dict[NodeId, asyncio.Queue[StageMessage]] = {
-            node: asyncio.Queue(QUEUE_MESSAGES_MAX) for node in nodes
-        }
-        self._tasks: dict[NodeId, asyncio.Task[None]] = {}
+        self._nodes = tuple(nodes)
+        self._queues: dict[NodeId, asyncio.Queue[StageMessage]] = {}
+        """Of the streams, which begin with their first message."""
+        self._tasks: dict[NodeId, asyncio.Future[Any]] = {}
         self._lost: dict[NodeId, str] = {}
         self._votes: list[VoteGranted | VoteMissing] = []
         self._on_vote: OnVote = self._votes.append
@@ -94,17 +97,15 @@ class Shipment:
     @property
     def nodes(self) -> frozenset[NodeId]:
         """Every node the round is sent to, this one not included."""
-        return frozenset(self._queues)
+        return frozenset(self._nodes)
 
     async def __aenter__(self) -> Self:
-        for node in self._queues:
-            # Not in a group: an error that nobody foresaw would take the round down with the stream.
-            name = LATE_STREAM if node in self._read_replicas else STREAM
-            self._tasks[node] = self._supervisor.spawn(f"{name}-{node}", self._stream(node))
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        ending = [task for node, task in self._tasks.items() if node not in self._let and not task.done()]
+        ending: list[asyncio.Future[Any]] = [
+            task for node, task in self._tasks.items() if node not in self._let and not task.done()
+        ]
         ending += self._finishing
         for task in ending:
             task.cancel()
@@ -126,7 +127,7 @@ class Shipment:
     @property
     def read_replicas(self) -> frozenset[NodeId]:
         """Those of `nodes` that the round waits for in no way."""
-        return self._read_replicas & self._queues.keys()
+        return self._read_replicas.intersection(self._nodes)
 
     def deliver_votes_to(self, on_vote: OnVote) -> None:
         """Hand over what has come in so far, and everything from now on."""
@@ -137,9 +138,10 @@ class Shipment:
 
     async def offer(self, message: StageMessage) -> None:
         """Queue a message for every node that is still with us."""
-        for node, queue in self._queues.items():
+        for node in self._nodes:
             if node in self._lost:
                 continue
+            queue = self._queue_of(node)
             try:
                 queue.put_nowait(message)
             except asyncio.QueueFull:
@@ -152,8 +154,12 @@ class Shipment:
     def finish(self, round_: Round) -> None:
         """Queue the round itself, the last message of every stream; a node that has no room for it keeps no other waiting."""
         message = StagePrepare(round_, self._pack)
-        for node, queue in self._queues.items():
-            if queue.full():
+        for node in self._nodes:
+            # A read replica's may go on after the round, and is counted among the tasks then.
+            is_whole = node not in self._queues and node not in self._read_replicas
+            if is_whole and (vote := self._peers.begin_whole(node, message)) is not None:
+                self._await_vote(node, vote)
+            elif (queue := self._queue_of(node)).full():
                 waiting = self._wait_for_room(node, queue, message)
                 self._finishing.append(self._supervisor.spawn(f"{STREAM}-end-{node}", waiting))
             elif node not in self._lost:
@@ -180,27 +186,42 @@ class Shipment:
                 self._lose(node, "too slow to keep up with the push")
         return None
 
-    async def _stream(self, node: NodeId) -> None:
+    def _queue_of(self, node: NodeId) -> asyncio.Queue[StageMessage]:
+        if node not in self._queues:
+            self._queues[node] = asyncio.Queue(QUEUE_MESSAGES_MAX)
+            # Not in a group: an error that nobody foresaw would take the round down with the stream.
+            name = LATE_STREAM if node in self._read_replicas else STREAM
+            self._await_vote(node, self._supervisor.spawn(f"{name}-{node}", self._stream(node)))
+        return self._queues[node]
+
+    async def _stream(self, node: NodeId) -> Vote | MeshError:
         try:
-            vote = await self._peers.prepare(node, self._opening, self._messages(node))
-        except MeshError as error:
-            if isinstance(error, PeerUnavailable):
+            return await self._peers.prepare(node, self._opening, self._messages(node))
+        except MeshError as error:  # the round tells of it, not the task
+            return error
+
+    def _await_vote(self, node: NodeId, vote: asyncio.Future[Any]) -> None:
+        self._tasks[node] = vote
+        vote.add_done_callback(partial(self._take_vote, node))
+
+    def _take_vote(self, node: NodeId, ended: asyncio.Future[Vote | MeshError]) -> None:
+        result = None if ended.cancelled() else ended.exception() or ended.result()
+        if isinstance(result, MeshError):
+            if isinstance(result, PeerUnavailable):
                 self._on_unreachable(node)
-            self._lose(node, error.message)
-            return
-        except BaseException:
+            self._lose(node, result.message)
+        elif not isinstance(result, Vote):
             self._lose(node, "the stream to it was ended")
-            raise
-        if vote.kind is VoteKind.GRANTED:
+        elif result.kind is VoteKind.GRANTED:
             self._on_vote(VoteGranted(node))
         else:
-            self._lose(node, vote.reason, vote.generation)
+            self._lose(node, result.reason, result.generation)
 
     def _lose(self, node: NodeId, reason: str, generation: Generation = BEGINNING) -> None:
         if node not in self._lost:
             self._lost[node] = reason
             self._on_vote(VoteMissing(node, reason, generation))
-            while not self._queues[node].empty():  # whoever waits for room goes on
+            while node in self._queues and not self._queues[node].empty():  # whoever waits for room goes on
                 self._queues[node].get_nowait()
 
     async def _messages(self, node: NodeId) -> AsyncIterator[StageMessage]:

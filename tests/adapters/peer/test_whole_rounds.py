@@ -48,7 +48,7 @@ async def until(condition):
 async def test_rounds_that_wait_for_a_busy_node_share_the_next_call():
     node = Node()
     rounds = WholeRounds(node.call)
-    waiting = [asyncio.create_task(rounds.prepare(N2, stage(number))) for number in range(6)]
+    waiting = [asyncio.ensure_future(rounds.prepare(N2, stage(number))) for number in range(6)]
     await until(lambda: node.requests)
     node.answers.put_nowait([GRANTED])
     node.answers.put_nowait([GRANTED] * 5)
@@ -59,9 +59,9 @@ async def test_rounds_that_wait_for_a_busy_node_share_the_next_call():
 async def test_each_round_of_a_call_has_its_own_end():
     node = Node()
     rounds = WholeRounds(node.call)
-    first = asyncio.create_task(rounds.prepare(N2, stage(0)))
+    first = asyncio.ensure_future(rounds.prepare(N2, stage(0)))
     await until(lambda: node.requests)
-    granted, behind, slow, gone = (asyncio.create_task(rounds.prepare(N2, stage(10 + number))) for number in range(4))
+    granted, behind, slow, gone = (asyncio.ensure_future(rounds.prepare(N2, stage(10 + number))) for number in range(4))
     await asyncio.sleep(0)
     gone.cancel()
     node.answers.put_nowait([GRANTED])
@@ -110,7 +110,7 @@ def test_word_of_published_rounds_waits_for_company_where_rounds_go_to_the_node_
         heard = []
         for number in range(1, 10):
             await rounds.prepare(N2, stage(number, repository=RepositoryId(f"{number:032x}")))
-            heard.append(asyncio.create_task(rounds.commit(N2, KEY, RoundId(f"{number:032x}"), Generation(1))))
+            heard.append(asyncio.ensure_future(rounds.commit(N2, KEY, RoundId(f"{number:032x}"), Generation(1))))
             await asyncio.sleep(0.9 * SUCCESSOR_MS / 1_000)
         await asyncio.gather(*heard)
 
@@ -125,7 +125,7 @@ async def test_the_next_round_of_a_repository_says_that_its_base_is_published():
     rounds = WholeRounds(node.call)
     for number in range(3):
         await rounds.prepare(N2, stage(number))
-    heard = asyncio.create_task(rounds.commit(N2, KEY, RoundId(f"{2:032x}"), Generation(3)))
+    heard = asyncio.ensure_future(rounds.commit(N2, KEY, RoundId(f"{2:032x}"), Generation(3)))
     await asyncio.sleep(0)
     await rounds.prepare(N2, stage(3, base_round_id=RoundId(f"{2:032x}")))
     await heard
@@ -136,9 +136,9 @@ async def test_no_round_waits_for_a_call_that_only_tells_of_published_ones():
     node = Node()
     rounds = WholeRounds(node.call)
     told = stage(1).round
-    heard = asyncio.create_task(rounds.commit(N2, told.key, told.round_id, told.generation))
+    heard = asyncio.ensure_future(rounds.commit(N2, told.key, told.round_id, told.generation))
     await until(lambda: node.requests)
-    vote = asyncio.create_task(rounds.prepare(N2, stage(2)))
+    vote = asyncio.ensure_future(rounds.prepare(N2, stage(2)))
     for _ in range(5):
         await asyncio.sleep(0)
     assert [len(request.rounds) for request in node.requests] == [0, 1]
@@ -150,7 +150,7 @@ async def test_no_round_waits_for_a_call_that_only_tells_of_published_ones():
 async def test_a_call_that_takes_long_keeps_nobody_waiting():
     node = Node()
     rounds = WholeRounds(node.call)
-    waiting = [asyncio.create_task(rounds.prepare(N2, stage(number))) for number in range(2)]
+    waiting = [asyncio.ensure_future(rounds.prepare(N2, stage(number))) for number in range(2)]
     await until(lambda: len(node.requests) == 2)
     for _ in waiting:
         node.answers.put_nowait([GRANTED])
@@ -162,9 +162,9 @@ async def test_calls_to_a_node_that_is_silent_are_bounded_and_what_is_given_up_i
     rounds = WholeRounds(node.call)
     waiting = []
     for number in range(SLOW_CALLS_MAX):
-        waiting.append(asyncio.create_task(rounds.prepare(N2, stage(number))))
+        waiting.append(asyncio.ensure_future(rounds.prepare(N2, stage(number))))
         await until(lambda: len(node.requests) == len(waiting))
-    late = [asyncio.create_task(rounds.prepare(N2, stage(20 + number))) for number in range(3)]
+    late = [asyncio.ensure_future(rounds.prepare(N2, stage(20 + number))) for number in range(3)]
     await asyncio.sleep(0)
     for one in late[:2]:
         one.cancel()
@@ -193,10 +193,30 @@ def test_a_node_whose_calls_all_take_long_gets_fewer_and_fuller_ones():
             return await node.call(name, body)
 
         rounds = WholeRounds(call)
-        async with asyncio.TaskGroup() as group:
-            for number in range(500):
-                group.create_task(rounds.prepare(N2, stage(number)))
-                await asyncio.sleep(0.01)
+        votes = []
+        for number in range(500):
+            votes.append(rounds.prepare(N2, stage(number)))
+            await asyncio.sleep(0.01)
+        await asyncio.gather(*votes)
         assert len(node.requests) < 60
 
     run_virtual(story())
+
+
+async def test_a_slow_vote_that_is_given_up_is_not_asked_for_any_more():
+    node = Node()
+    node.answers.put_nowait([None])
+    before = asyncio.all_tasks()
+    vote = WholeRounds(node.call).prepare(N2, stage(1))
+    await until(lambda: len(node.requests) == 2)
+    vote.cancel()
+    await until(lambda: asyncio.all_tasks() == before)
+    assert len(node.requests) == 2
+
+
+async def test_a_node_that_goes_away_with_a_slow_vote_gives_none():
+    node = Node()
+    node.answers.put_nowait([None])
+    node.answers.put_nowait(PeerUnavailable("node did not answer", node=N2))
+    with pytest.raises(PeerUnavailable):
+        await WholeRounds(node.call).prepare(N2, stage(1))
