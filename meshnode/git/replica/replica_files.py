@@ -17,11 +17,11 @@ from dataclasses import replace
 from itertools import islice
 from pathlib import Path
 from typing import Final
-from weakref import WeakValueDictionary
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, MeshError, Overloaded, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, PartitionId, RoundId
+from meshnode.base.keyed_locks import Held, Turn
 from meshnode.base.lru import LruCache
 from meshnode.config import ReplicationSettings
 from meshnode.core.refs import EMPTY_DIGEST, digest_of
@@ -86,7 +86,7 @@ class ReplicaFiles:
         self._reference_ids: LruCache[ReplicaKey, tuple[RefsSnapshot, frozenset[str]]] = LruCache(
             REFERENCE_IDS_MAX, weigh=lambda _, kept: min(len(kept[1]), REFERENCE_IDS_MAX), entries_max=SNAPSHOTS_MAX
         )
-        self._locks: WeakValueDictionary[ReplicaKey | PartitionId, asyncio.Lock] = WeakValueDictionary()
+        self._held: Held = {}
         self._alone: tuple[PartitionId | None, set[str]] = None, set()
         self._listing = asyncio.Lock()
 
@@ -108,12 +108,9 @@ class ReplicaFiles:
             if is_for_pass:
                 await asyncio.sleep(STEP_PAUSE_S)
 
-    def lock(self, of: ReplicaKey | PartitionId) -> asyncio.Lock:
+    def lock(self, of: ReplicaKey | PartitionId) -> Turn:
         """The lock of a replica's files, or of a partition's alternates. In this order: a fork's, a parent's, the partition's."""
-        lock = self._locks.get(of)
-        if lock is None:
-            lock = self._locks[of] = asyncio.Lock()
-        return lock
+        return Turn(self._held, of)
 
     def new_quarantine(self, key: ReplicaKey, round_id: RoundId) -> tuple[Path, Path | None]:
         """A new place for a round's objects, and the place that it replaces: a stream may come twice."""
@@ -252,7 +249,7 @@ class ReplicaFiles:
 
         `begin_change` is left to `RoundSteps`, in its own thread.
         """
-        return _Stepping(self, key)
+        return _Stepping(self._held, key, self.forget)
 
     @asynccontextmanager
     async def at_upkeep(self, key: ReplicaKey) -> AsyncIterator[None]:
@@ -402,21 +399,19 @@ class ReplicaFiles:
             self.redo.recover()
 
 
-class _Stepping:
+class _Stepping(Turn):
     """One turn at `ReplicaFiles.stepping`."""
 
-    def __init__(self, replicas: ReplicaFiles, key: ReplicaKey) -> None:
-        self._replicas = replicas
-        self._key = key
-        self._lock = replicas.lock(key)
+    __slots__ = ("_forget",)
+    _key: ReplicaKey
 
-    async def __aenter__(self) -> None:
-        await self._lock.acquire()
+    def __init__(self, held: Held, key: ReplicaKey, forget: Callable[[ReplicaKey], None]) -> None:
+        self._held, self._key, self._forget = held, key, forget
 
-    async def __aexit__(self, kind: object, *_: object) -> None:
-        if kind is not None:
-            self._replicas.forget(self._key)
-        self._lock.release()
+    async def __aexit__(self, *ending: object) -> None:
+        if ending[0] is not None:
+            self._forget(self._key)
+        self._pass_on()
 
 
 def _let_go(commands: GitCommands, lock: int) -> None:

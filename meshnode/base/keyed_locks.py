@@ -1,0 +1,60 @@
+"""One lock a key, in order of arrival, and nothing at all for a key that nobody holds.
+
+A write takes a dozen, nearly all of them free: such a turn costs one entry of a dictionary.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Hashable
+from typing import TypeAlias
+
+Held: TypeAlias = "dict[Hashable, deque[asyncio.Future[None]] | None]"
+"""The keys that are held, each with those who wait for it."""
+
+
+class Turn:
+    """Holds a key inside."""
+
+    __slots__ = ("_held", "_key")
+
+    def __init__(self, held: Held, key: Hashable) -> None:
+        self._held = held
+        self._key = key
+
+    def locked(self) -> bool:
+        """Whether anybody holds the key."""
+        return self._key in self._held
+
+    async def __aenter__(self) -> None:
+        if self._key in self._held:
+            await self._wait()
+        else:
+            self._held[self._key] = None
+
+    async def __aexit__(self, *_: object) -> None:
+        self._pass_on()
+
+    async def _wait(self) -> None:
+        waiting = self._held[self._key]
+        if waiting is None:
+            waiting = self._held[self._key] = deque()
+        mine = asyncio.get_running_loop().create_future()
+        waiting.append(mine)
+        try:
+            await mine
+        except BaseException:
+            if mine.done() and not mine.cancelled():
+                self._pass_on()
+            elif mine in waiting:
+                waiting.remove(mine)
+            raise
+
+    def _pass_on(self) -> None:
+        waiting = self._held[self._key]
+        while waiting:
+            if not (following := waiting.popleft()).done():
+                following.set_result(None)
+                return
+        del self._held[self._key]
