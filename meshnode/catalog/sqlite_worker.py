@@ -9,12 +9,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypeVar
 
 from meshnode.base.errors import CatalogUnavailable, MeshError, OutcomeUnknown
+from meshnode.base.quick_dataclass import dataclass
 from meshnode.catalog.sqlite_batch import Transaction
 from meshnode.catalog.sqlite_file import CatalogFile
 
@@ -28,6 +30,15 @@ LOCK_SHARE: Final = 0.8
 T = TypeVar("T")
 
 
+@dataclass(eq=False, slots=True)
+class _Waiting:
+    """A transaction. Whoever takes it out of the queue, the thread or the loop, says what becomes of it."""
+
+    transaction: Transaction
+    lock_deadline_s: float
+    result: asyncio.Future[int | None]
+
+
 class Worker:
     """A thread with a connection of its own, and the jobs waiting for it."""
 
@@ -38,8 +49,9 @@ class Worker:
         self._executor = ThreadPoolExecutor(1, thread_name_prefix=name)
         self._file: CatalogFile | None = None
         self._waiting = 0
-        self._transactions: deque[tuple[Transaction, Future[int | None], float]] = deque()
-        """Those that wait, each with its result and until when it waits for locks."""
+        self._transactions: deque[_Waiting] = deque()
+        self._unannounced = 0
+        """How many came in this turn of the loop: the thread is woken once for all of them."""
         self._is_closed = False
 
     async def open(self, *, is_known_sound: bool) -> None:
@@ -49,20 +61,29 @@ class Worker:
     async def ask(self, job: Callable[[CatalogFile], T]) -> T:
         """Run a job that may run twice without harm; raises CatalogUnavailable at the deadline."""
         try:
-            return await self._run(lambda lock_deadline_s: self._executor.submit(self._work, job, lock_deadline_s))
+            return await self._run(job)
         except OutcomeUnknown as error:
             raise CatalogUnavailable("the catalog's file does not answer", path=str(self._path)) from error
 
     async def transact(self, transaction: Transaction) -> int | None:
         """Make a transaction, with others that wait; raises OutcomeUnknown at the deadline if it has begun."""
-
-        def submit(lock_deadline_s: float) -> Future[int | None]:
-            result: Future[int | None] = Future()
-            self._transactions.append((transaction, result, lock_deadline_s))
-            self._executor.submit(self._transact_together)
-            return result
-
-        return await self._run(submit)
+        self._check_room()
+        loop = asyncio.get_running_loop()
+        one = _Waiting(transaction, self._lock_deadline_s(), loop.create_future())
+        self._transactions.append(one)
+        if not self._unannounced:
+            loop.call_soon(self._announce)
+        self._unannounced += 1
+        self._waiting += 1
+        timer = loop.call_later(self._deadline_ms / 1_000, self._give_up, one)
+        try:
+            return await one.result
+        except asyncio.CancelledError:
+            self._take_back(one)
+            raise
+        finally:
+            timer.cancel()
+            self._waiting -= 1
 
     async def close(self) -> None:
         """Take back waiting jobs, let the running one end (for at most a deadline), close the connection."""
@@ -70,8 +91,9 @@ class Worker:
             return
         self._is_closed = True
         self._executor.shutdown(wait=False, cancel_futures=True)
-        for _, result, _ in self._transactions.copy():
-            result.cancel()
+        for one in self._transactions.copy():
+            if self._take_back(one):
+                _end([one], [CatalogUnavailable("the catalog is closed", path=str(self._path))])
         ended = asyncio.to_thread(self._executor.shutdown, wait=True)
         try:
             await asyncio.wait_for(ended, self._deadline_ms / 1_000)
@@ -80,12 +102,37 @@ class Worker:
         if self._file is not None:
             await asyncio.to_thread(self._file.close)
 
-    async def _run(self, submit: Callable[[float], Future[T]]) -> T:
+    def _announce(self) -> None:
+        count, self._unannounced = self._unannounced, 0
+        for _ in range(0, 0 if self._is_closed else count, TOGETHER_MAX):
+            self._executor.submit(self._transact_together)
+
+    def _take_back(self, one: _Waiting) -> bool:
+        """Whether a transaction has not begun, and so never will."""
+        try:
+            self._transactions.remove(one)
+        except ValueError:
+            return False
+        return True
+
+    def _give_up(self, one: _Waiting) -> None:
+        if self._take_back(one):
+            _end([one], [CatalogUnavailable("the catalog is too busy", path=str(self._path))])
+        else:
+            _end([one], [OutcomeUnknown("the catalog's file does not answer", path=str(self._path))])
+
+    def _lock_deadline_s(self) -> float:
+        return time.monotonic() + self._deadline_ms * LOCK_SHARE / 1_000
+
+    def _check_room(self) -> None:
         if self._is_closed:
             raise CatalogUnavailable("the catalog is closed", path=str(self._path))
         if self._waiting >= QUEUE_MAX:
             raise CatalogUnavailable("too many requests wait for the catalog", waiting=self._waiting)
-        future = submit(time.monotonic() + self._deadline_ms * LOCK_SHARE / 1_000)
+
+    async def _run(self, job: Callable[[CatalogFile], T]) -> T:
+        self._check_room()
+        future = self._executor.submit(self._work, job, self._lock_deadline_s())
         self._waiting += 1
         try:
             async with asyncio.timeout(self._deadline_ms / 1_000):
@@ -107,27 +154,36 @@ class Worker:
 
     def _transact_together(self) -> None:
         """Make those that wait; nothing is left of them where a job before this one has."""
-        waiting = [self._transactions.popleft() for _ in range(min(len(self._transactions), TOGETHER_MAX))]
-        begun = [one for one in waiting if one[1].set_running_or_notify_cancel()]
+        begun: list[_Waiting] = []
+        with suppress(IndexError):
+            while len(begun) < TOGETHER_MAX:
+                begun.append(self._transactions.popleft())
         if not begun:
             return
-        transactions, results, deadlines_s = zip(*begun, strict=True)
+        outcomes: Sequence[int | Exception | None]
         try:
-            outcomes = self._work(lambda file: file.transact(transactions), deadlines_s[0])
+            outcomes = self._work(
+                lambda file: file.transact([one.transaction for one in begun]), begun[0].lock_deadline_s
+            )
         except Exception as error:  # noqa: BLE001 - goes to each that waits, as an error of its own where facts are added to it
-            for result in results:
-                result.set_exception(error.copy() if isinstance(error, MeshError) else error)
-            return
-        for result, outcome in zip(results, outcomes, strict=True):
-            if isinstance(outcome, MeshError):
-                result.set_exception(outcome)
-            else:
-                result.set_result(outcome)
+            outcomes = [error.copy() if isinstance(error, MeshError) else error for _ in begun]
+        with suppress(RuntimeError):  # the loop is closed
+            begun[0].result.get_loop().call_soon_threadsafe(_end, begun, outcomes)
 
     def _work(self, job: Callable[[CatalogFile], T], lock_deadline_s: float) -> T:
         assert self._file is not None
         self._file.wait_for_locks_until(lock_deadline_s)
         return job(self._file)
+
+
+def _end(waiting: Sequence[_Waiting], outcomes: Sequence[int | Exception | None]) -> None:
+    for one, outcome in zip(waiting, outcomes, strict=True):
+        if one.result.done():
+            continue
+        if isinstance(outcome, Exception):
+            one.result.set_exception(outcome)
+        else:
+            one.result.set_result(outcome)
 
 
 def _is_cancelling() -> bool:
