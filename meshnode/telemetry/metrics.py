@@ -9,6 +9,7 @@ Source: https://prometheus.io/docs/practices/naming/
 from __future__ import annotations
 
 import time
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cache, lru_cache
@@ -54,6 +55,30 @@ METHODS_MAX: Final = 200
 """Different methods counted by name; the rest is "other", because a caller can make names up."""
 
 
+class _Histogram(Histogram):
+    """Finds its bucket by halving, where the library walks them: a write is timed nine times."""
+
+    def observe(self, amount: float, exemplar: dict[str, str] | None = None) -> None:
+        del exemplar
+        self._sum.inc(amount)
+        self._buckets[bisect_left(self._upper_bounds, amount)].inc(1)
+
+
+class _Timed:
+    """Times what is done inside, as "ok" or "error"; a generator would cost twice as much."""
+
+    __slots__ = ("_histogram", "_label", "_now_s", "_started_s")
+
+    def __init__(self, histogram: Histogram, label: str, now_s: Callable[[], float]) -> None:
+        self._histogram, self._label, self._now_s = histogram, label, now_s
+
+    def __enter__(self) -> None:
+        self._started_s = self._now_s()
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        _series(self._histogram, self._label, "error" if kind else "ok").observe(self._now_s() - self._started_s)
+
+
 class Metrics:
     """All metrics of one node. Not for use across processes."""
 
@@ -77,7 +102,7 @@ class Metrics:
         self._requests = Counter(
             "meshnode_requests", "Requests answered.", ["server", "method", "status"], registry=registry
         )
-        self._request_seconds = Histogram(
+        self._request_seconds = _Histogram(
             "meshnode_request_duration_seconds",
             "Time from a request's arrival to the end of its answer.",
             ["server", "method"],
@@ -94,14 +119,14 @@ class Metrics:
             ["kind", "outcome"],
             registry=registry,
         )
-        self._round_seconds = Histogram(
+        self._round_seconds = _Histogram(
             "meshnode_round_duration_seconds",
             "Time of a round's steps at the coordinator.",
             ["step"],
             buckets=REQUEST_BUCKETS,
             registry=registry,
         )
-        self._round_writes = Histogram(
+        self._round_writes = _Histogram(
             "meshnode_round_writes",
             "Small writes that a round carried; any other write has a round to itself and is not counted here.",
             buckets=(1, 2, 4, 8, 16, 32, 64, 128),
@@ -143,7 +168,7 @@ class Metrics:
         self._joins = Counter(
             "meshnode_joins", "Machines that asked to join, by what became of it.", ["outcome"], registry=registry
         )
-        self._repair_seconds = Histogram(
+        self._repair_seconds = _Histogram(
             "meshnode_repair_phase_duration_seconds",
             "Time of a repair's phases.",
             ["phase"],
@@ -158,7 +183,7 @@ class Metrics:
         self._refused = Counter(
             "meshnode_refused", "Requests refused because a limit was reached.", ["limit"], registry=registry
         )
-        self._catalog_seconds = Histogram(
+        self._catalog_seconds = _Histogram(
             "meshnode_catalog_duration_seconds",
             "Time of catalog requests.",
             ["operation", "outcome"],
@@ -282,16 +307,9 @@ class Metrics:
         """A request was refused because `limit` was reached."""
         self._refused.labels(limit).inc()
 
-    @contextmanager
-    def catalog_request(self, operation: str) -> Iterator[None]:
+    def catalog_request(self, operation: str) -> AbstractContextManager[None]:
         """A catalog request runs inside; its time is counted as "ok", or "error" where something is raised."""
-        started_s = self._now_s()
-        outcome = "error"
-        try:
-            yield
-            outcome = "ok"
-        finally:
-            _series(self._catalog_seconds, operation, outcome).observe(self._now_s() - started_s)
+        return _Timed(self._catalog_seconds, operation, self._now_s)
 
     def set_replicas(self, *, consistent: int, inconsistent: int) -> None:
         """Show how many replicas of this node are in each state."""
