@@ -14,7 +14,7 @@ MET_MS: Final = 500
 back together."""
 _FADING: Final = 0.8
 """What the turns before count for after the next one."""
-_BUSY_TURN_S: Final = 0.000_9
+BUSY_TURN_S: Final = 0.000_9
 """Just short of the millisecond by which uvloop's clock goes."""
 _KNOWN_S: Final = 2.0
 """Turns of longer ago say nothing of how busy the loop is."""
@@ -51,7 +51,7 @@ class CompanyWait:
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         await asyncio.sleep(0)
-        return loop.time() - began_s > _BUSY_TURN_S
+        return loop.time() - began_s > BUSY_TURN_S
 
     def _note(self) -> None:
         turns_ms = min(self._turns * 1_000 * (asyncio.get_running_loop().time() - self._timed_s), 2 * self._time_ms_max)

@@ -3,6 +3,7 @@
     a round comes, and none have met of late    it goes
     rounds have met                             it begins a wait for company (`base/company.py`), or joins one
     the wait is over, or all writers are back   all of them go
+    none has come for a moment, the loop rests  the same: the other writers have done their work
 
 A signed call costs as much as two small rounds do. Where work queues for the processor, a round that waits for others loses less than
 all of them gain. What is said of a round holds for all nodes: else its last vote would come a wait after its quorum.
@@ -16,12 +17,14 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final
 
-from meshnode.base.company import MET_MS, CompanyWait
+from meshnode.base.company import BUSY_TURN_S, MET_MS, CompanyWait
 from meshnode.base.ids import RoundId
 
 TURNS: Final = 60
 """A third of those that a write takes on a busy node."""
 GATHER_MS_MAX: Final = 250
+PAUSE_MS: Final = 8
+"""Time between two looks whether more are coming."""
 ENOUGH_MIN: Final = 2
 ENOUGH_MAX: Final = 16
 """A wait ends with as many rounds as were under way at once since the last one began, within these: for more there may be no
@@ -40,6 +43,7 @@ class Gathering:
         self._held: set[RoundId] = set()
         self._timer: asyncio.TimerHandle | None = None
         """Ends the wait that is running."""
+        self._looking: asyncio.Handle | None = None
         self._met_s = -math.inf
         self._crowd = 0
         self._enough = ENOUGH_MIN
@@ -66,6 +70,7 @@ class Gathering:
             if not wait_ms:
                 return
             self._timer = loop.call_later(wait_ms / 1_000, self._end)
+            self._looking = loop.call_later(PAUSE_MS / 1_000, self._look, 1)
             self._enough, self._crowd = min(max(self._crowd, ENOUGH_MIN), ENOUGH_MAX), 0
         self._crowd = max(self._crowd, len(self._votes))
         self._held.add(round_id)
@@ -73,6 +78,20 @@ class Gathering:
             self._timer.cancel()
             self._timer = loop.call_later(0, self._end)
 
+    def _look(self, held_before: int) -> None:
+        loop = asyncio.get_running_loop()
+        self._looking = loop.call_soon(self._judge, held_before, loop.time())
+
+    def _judge(self, held_before: int, turn_began_s: float) -> None:
+        loop = asyncio.get_running_loop()
+        if len(self._held) == held_before and loop.time() - turn_began_s <= BUSY_TURN_S:
+            self._end()
+        else:
+            self._looking = loop.call_later(PAUSE_MS / 1_000, self._look, len(self._held))
+
     def _end(self) -> None:
+        for handle in (self._timer, self._looking):
+            if handle is not None:
+                handle.cancel()
         self._held, self._timer = set(), None
         self._on_end()

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from meshnode.base.ids import NodeId
-from meshnode.peer.gathering import ENOUGH_MAX, GATHER_MS_MAX, MET_MS, Gathering
+from meshnode.peer.gathering import ENOUGH_MAX, GATHER_MS_MAX, MET_MS, PAUSE_MS, Gathering
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
@@ -131,5 +131,27 @@ def test_a_wait_ends_as_soon_as_the_writers_of_the_last_one_are_back(writers, en
             assert gathering.enter(f"back {number}")
             await asyncio.sleep(0.001)
         assert ended == [True]
+
+    run_virtual(story())
+
+
+@pytest.mark.parametrize(("turn_s", "is_over"), [(0, True), (0.002, False)])
+def test_a_wait_for_writers_that_have_done_their_work_ends_when_the_loop_has_time_again(turn_s, is_over):
+    """The last pushes of a burst stood for 150 ms on a node with nothing to do."""
+
+    async def story():
+        loop, gathering = asyncio.get_running_loop(), await crowded()
+        ended = []
+        gathering._on_end = lambda: ended.append(True)
+
+        def work():
+            nonlocal working
+            loop.spend(turn_s)
+            working = loop.call_soon(work)
+
+        working = loop.call_soon(work if turn_s else int)
+        await asyncio.sleep(3 * PAUSE_MS / 1_000)
+        working.cancel()
+        assert bool(ended) is is_over
 
     run_virtual(story())
