@@ -65,6 +65,8 @@ class DeferredFiles:
         self._writing = [threading.Lock() for _ in range(_LOCKS)]
         self._rounds: tuple[Counter[ReplicaKey], Counter[ReplicaKey]] = Counter(), Counter()
         """Those of this turn, and of the one before."""
+        self._wanted: tuple[set[ReplicaKey], set[ReplicaKey]] = set(), set()
+        """Replicas whose files somebody has wanted, in the same two."""
 
     def __contains__(self, key: ReplicaKey) -> bool:
         return key in self._replicas
@@ -77,6 +79,7 @@ class DeferredFiles:
         """Note that somebody wanted the files, who may well come again."""
         for rounds in self._rounds:
             rounds.pop(key, None)
+        self._wanted[0].add(key)
 
     def is_turn_due(self) -> bool:
         """Whether a replica has had so many rounds in this turn that its files must not wait longer."""
@@ -85,12 +88,15 @@ class DeferredFiles:
     def turn(self) -> None:
         """Forget the rounds before the last turn."""
         self._rounds = Counter(), self._rounds[0]
+        self._wanted = set(), self._wanted[0]
 
-    def takes(self, key: ReplicaKey) -> bool:
-        """Whether the files of a replica's next round are to be deferred."""
+    def takes(self, key: ReplicaKey, *, is_crowded: bool) -> bool:
+        """Whether the files of a replica's next round are to be deferred; its first one too, where the disk `is_crowded`."""
         with self._lock:
             if parts := self._replicas.get(key):
                 return not parts[0].has_failed and sum([len(part.files) for part in parts]) < FILES_MAX
+        if is_crowded and not any(key in wanted for wanted in self._wanted):
+            return True
         return sum([rounds[key] for rounds in self._rounds]) >= self.after_rounds
 
     def end_of(self, key: ReplicaKey, name: str) -> int | None:
@@ -150,8 +156,8 @@ class DeferredFiles:
     def _joined(self, key: ReplicaKey, files: Files) -> Files:
         """Where its entry fails and holds all the same, a start puts the new files in the place of the others."""
         if joined := self._join(files):
-            with suppress(OSError), self._segments.entered(key, joined) as place:
-                self._segments.sync(*place)
+            with suppress(OSError), self._segments.enter(key, joined) as step:
+                step.sync()
                 replaced = {one.name for one in joined}
                 made = {one.name: one for one in joined if one.data is not None}
                 return made | {name: one for name, one in files.items() if name not in replaced}

@@ -88,9 +88,9 @@ class RedoLog:
         files = self._unwritten.get(key, {})
         return name in files if name else bool(files) or key in self.deferred
 
-    def may_defer(self, key: ReplicaKey) -> bool:
-        """Whether a round that is applied now goes by `defer`, if it is plain."""
-        return key not in self._begun and self.deferred.takes(key)
+    def may_defer(self, key: ReplicaKey, *, is_crowded: bool) -> bool:
+        """Whether a round that is applied now goes by `defer`, if it is plain. `is_crowded`: others wait for the disk with it."""
+        return key not in self._begun and self.deferred.takes(key, is_crowded=is_crowded)
 
     # ------------------------------------------------------------ steps
 
@@ -101,33 +101,34 @@ class RedoLog:
 
     def promise(self, key: ReplicaKey, files: Sequence[FileState]) -> Halves:
         """Make durable that a replica has new files; `STATE` among them: that there is such a replica, where there was none."""
-        with self._segments.entered(key, files) as (segment, end):
+        with self._segments.enter(key, files) as step:
             yield
-            self._segments.sync(segment, end)
+            step.sync()
             with self._lock_of(key):
-                self._add(key, files, segment)
+                self._add(key, files, step.segment)
 
     def write(self, key: ReplicaKey, files: Sequence[FileState], locks: Mapping[str, Put]) -> Halves:
         """Change files of a replica that has none deferred, durably; `locks` as of `write_files`. After an error nothing is changed,
         or `redo` ends it.
         """
         self.deferred.note_round(key)
-        with self._segments.entered(key, files) as (segment, end):
+        with self._segments.enter(key, files) as step:
             yield
-            self._segments.sync(segment, end)
+            step.sync()
             with self._lock_of(key):
-                self._write(key, self._add(key, files, segment), locks)
+                self._write(key, self._add(key, files, step.segment), locks)
 
     def defer(self, key: ReplicaKey, files: Sequence[FileState]) -> Halves:
         """Make durable what files are to be, and write none. Those of them that were promised go."""
         self.deferred.note_round(key)
-        with self._segments.entered(key, files) as (segment, end):
+        with self._segments.enter(key, files) as step:
             yield
-            self._segments.sync(segment, end)
+            step.sync()
             with self._lock_of(key):
                 promised = self._unwritten.get(key, {})
-                self.deferred.add(key, [one for one in files if one.name not in promised], segment)
-                if promised and not self._add(key, [one for one in files if one.name in promised], segment):
+                self.deferred.add(key, [one for one in files if one.name not in promised], step.segment)
+                gone = [one for one in files if one.name in promised]
+                if promised and (len(gone) == len(promised) or not self._add(key, gone, step.segment)):
                     del self._unwritten[key], self._since[key]
 
     def write_deferred(self, key: ReplicaKey) -> None:
@@ -217,7 +218,7 @@ class RedoLog:
             self._since[key] = segment
         after = dict(before)
         fold_files(after, files)
-        if key not in self._begun:
+        if before and key not in self._begun:
             after = {name: one for name, one in after.items() if one.data is not None or name not in before}
         self._unwritten[key] = after
         return after

@@ -11,11 +11,11 @@ import re
 import secrets
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, Self
 
+from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import sync_directory
@@ -41,6 +41,29 @@ class Segment:
     """The files that its entries name, unless those are void."""
     syncing: threading.Lock = field(default_factory=threading.Lock)
 
+    def __post_init__(self) -> None:
+        self.name = self.path.name
+
+
+@struct()
+class Step:
+    """An entry whose files are being dealt with inside."""
+
+    segments: Segments
+    segment: Segment
+    end: int
+
+    def sync(self) -> None:
+        """Return when the entry is durable. Raises as `Segments.sync`."""
+        if self.segment.synced < self.end:
+            self.segments.sync(self.segment, self.end)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.segments.leave(self.segment)
+
 
 class Segments:
     """The files in one directory, for several threads."""
@@ -49,6 +72,7 @@ class Segments:
         self._directory = directory
         self._all: tuple[Segment, ...] = ()
         self._current: Segment | None = None
+        self._size_bytes = 0
         self._lock = threading.Lock()
         self._step_ended = threading.Condition(self._lock)
 
@@ -58,7 +82,7 @@ class Segments:
 
     def size_bytes(self) -> int:
         """What this run has appended and not removed."""
-        return sum([segment.end for segment in self._all])
+        return self._size_bytes
 
     def open_bytes(self) -> int:
         """What was appended since `close`."""
@@ -74,33 +98,34 @@ class Segments:
         with self._lock:
             return {name for segment in self._all for name in segment.names.get(key, ())}
 
-    @contextmanager
-    def entered(self, key: ReplicaKey, files: Sequence[FileState]) -> Iterator[tuple[Segment, int]]:
-        """Have an entry inside, in a file that `closed` waits with; where it ends, for `sync`."""
+    def enter(self, key: ReplicaKey, files: Sequence[FileState]) -> Step:
+        """Append an entry. `closed` waits with its file until the step is left."""
         with self._lock:
             segment = self._current = self._current or self._begin()
-            entry = format_entry(key, files, segment.path.name)
+            entry = format_entry(key, files, segment.name)
             try:
                 durable.write(segment.descriptor, segment.path, entry, segment.end)
             except OSError:
                 self._current = None  # nothing is read behind half an entry
                 raise
             end = segment.end = segment.end + len(entry)
+            self._size_bytes += len(entry)
             if files:
                 segment.names.setdefault(key, set()).update([one.name for one in files])
             segment.steps += 1
-        try:
-            yield segment, end
-        finally:
-            with self._lock:
-                segment.steps -= 1
-                if segment is not self._current:
-                    self._step_ended.notify()
+        return Step(self, segment, end)
+
+    def leave(self, segment: Segment) -> None:
+        """End a step."""
+        with self._lock:
+            segment.steps -= 1
+            if segment is not self._current:
+                self._step_ended.notify()
 
     def void(self, key: ReplicaKey) -> None:
         """Have a start pass over all entries of a replica so far."""
-        with self.entered(key, ()) as place:
-            self.sync(*place)
+        with self.enter(key, ()) as step:
+            step.sync()
             with self._lock:
                 for segment in self._all:
                     segment.names.pop(key, None)
@@ -124,6 +149,7 @@ class Segments:
             sync_directory(self._directory)  # for each: one that came back alone would say what is past
             with self._lock:
                 self._all = self._all[1:]
+                self._size_bytes -= segment.end
             if segment.descriptor >= 0:
                 os.close(segment.descriptor)
 

@@ -97,6 +97,8 @@ class Batches:
         self._in_thread = in_thread
         self._waiting: list[tuple[Generator[None, None, Any], _Begun[Any]]] = []
         self._is_running = False
+        self.together = 0
+        """How many the thread is at, or was last."""
 
     def begin(self, halves: Generator[None, None, T]) -> asyncio.Future[T]:
         """As `in_thread`, for a generator that yields once at most."""
@@ -109,6 +111,7 @@ class Batches:
 
     def _run(self) -> None:
         batch, self._waiting = self._waiting[:BATCH_MAX], self._waiting[BATCH_MAX:]
+        self.together = len(batch)
         try:
             self._in_thread(partial(_do_halves, batch)).add_done_callback(self._end)
         except (

@@ -5,10 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from meshnode.base.errors import Corrupt
-from meshnode.base.ids import ObjectId
 from meshnode.git.disk.redo_entries import Files, FileState
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.pack_writer import write_pack
+from meshnode.git.replica.pack_writer import write_checked
 from meshnode.git.replica.packs import open_pack_of
 
 PACKS: Final = "objects/pack/pack-"
@@ -26,7 +25,7 @@ def join_packs(files: Files) -> list[FileState]:
     if len(names) < PACKS_MIN:
         return []
     hash_bytes = len(names[0].removeprefix(PACKS)) // 2
-    objects: dict[ObjectId, bytes] = {}
+    objects: dict[bytes, tuple[int, bytes]] = {}
     try:
         for name in names:
             with open_pack_of(files[f"{name}.pack"].data or b"", files[f"{name}.idx"].data or b"", hash_bytes) as pack:
@@ -36,7 +35,7 @@ def join_packs(files: Files) -> list[FileState]:
             objects.update(entries)
     except Corrupt:  # as it came, for a scrub to find
         return []
-    whole = write_pack(objects, _FORMATS[hash_bytes])
+    whole = write_checked(objects, _FORMATS[hash_bytes])
     made = f"{PACKS}{whole.fix.pack_id}"
     gone = [FileState(f"{name}{suffix}", None) for name in names if name != made for suffix in (".idx", ".pack")]
     return [FileState(f"{made}.pack", whole.data), FileState(f"{made}.idx", whole.index), *gone]

@@ -10,18 +10,28 @@ import zlib
 from collections.abc import Mapping
 from functools import cache
 from itertools import accumulate
+from typing import Final
 
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.pack_parser import checksum_of
 from meshnode.ports import PackFix, WholePack
 
+_FANOUT: Final = struct.Struct(">256I")
+
 
 def write_pack(objects: Mapping[ObjectId, bytes], object_format: str) -> WholePack:
     """A pack of `objects`, each given as its entry, and its index."""
-    header = struct.pack(">4sII", b"PACK", 2, len(objects))
     entries = objects.values()
+    checked = zip(map(zlib.crc32, entries), entries, strict=True)
+    return write_checked(dict(zip(map(bytes.fromhex, objects), checked, strict=True)), object_format)
+
+
+def write_checked(objects: Mapping[bytes, tuple[int, bytes]], object_format: str) -> WholePack:
+    """The same of entries as `PackFile.whole_entries` gives them."""
+    header = struct.pack(">4sII", b"PACK", 2, len(objects))
+    checksums, entries = zip(*objects.values(), strict=True) if objects else ((), ())
     offsets = accumulate(map(len, entries), initial=len(header))
-    places = sorted(zip(map(bytes.fromhex, objects), map(zlib.crc32, entries), offsets, strict=False))
+    places = sorted(zip(objects, checksums, offsets, strict=False))
     body = header + b"".join(entries)
     trailer = checksum_of(object_format, body)
     index = _index(places, trailer, object_format)
@@ -43,7 +53,7 @@ def _index(places: list[tuple[bytes, int, int]], trailer: bytes, object_format: 
     body = b"".join(
         (
             b"\377tOc\0\0\0\2",
-            struct.pack(">256I", *accumulate(counts)),
+            _FANOUT.pack(*accumulate(counts)),
             *names,
             struct.pack(f">{2 * len(places)}I", *checksums, *offsets),
             trailer,

@@ -43,6 +43,7 @@ _SORTED_BITS: Final = 17
 """Entries within so many bits of a pack are sorted at once, 15,000 at most: no other thread runs during a sort."""
 _DELTA_BITS: Final = 0x60
 """Both kinds of delta have these in their first byte, and nothing else has."""
+_IS_DELTA: Final = bytes(first & _DELTA_BITS == _DELTA_BITS for first in range(256))
 _CHAIN_MAX: Final = 10_000
 """Longest chain of deltas that is followed: git makes none beyond 4,095, so a longer one is a loop."""
 
@@ -103,24 +104,23 @@ class PackFile:
             found.extend(sorted(near.pop(place)))
         return found
 
-    def whole_entries(self) -> dict[ObjectId, bytes] | None:
-        """The entry of each object of a small pack, in their order; None where one is a delta.
+    def whole_entries(self) -> dict[bytes, tuple[int, bytes]] | None:
+        """The entry of each object of a small pack, behind its checksum, by raw id and in their order; None where one is a delta.
 
         Raises Corrupt: one is not what the index says.
         """
-        length, count, index = self._hash_bytes, self.count, self._index
+        length, count, index, pack = self._hash_bytes, self.count, self._index, self._pack
         told = struct.unpack_from(f">{2 * count}I", index, _NAMES + count * length)
-        places = sorted(zip(told[count:], told, range(_NAMES, _NAMES + count * length, length), strict=False))
-        ends = [*(place[0] for place in places[1:]), len(self._pack) - length]
-        entries = {}
-        for (start, checksum, at), end in zip(places, ends, strict=False):
-            entry = self._pack[start:end]
-            if zlib.crc32(entry) != checksum:
-                raise Corrupt("pack has a damaged entry", offset=start)
-            if entry[0] & _DELTA_BITS == _DELTA_BITS:
-                return None
-            entries[ObjectId(index[at : at + length].hex())] = entry
-        return entries
+        names = struct.unpack_from(f"{length}s" * count, index, _NAMES)
+        if not count:
+            return {}
+        starts, checksums, names = zip(*sorted(zip(told[count:], told, names, strict=False)), strict=True)
+        entries = list(map(pack.__getitem__, map(slice, starts, (*starts[1:], len(pack) - length))))
+        if tuple(map(zlib.crc32, entries)) != checksums:
+            raise Corrupt("pack has a damaged entry")
+        if max(bytes(map(pack.__getitem__, starts)).translate(_IS_DELTA)):
+            return None
+        return dict(zip(names, zip(checksums, entries, strict=True), strict=True))
 
     def largest_among(self, offsets: array[int], *, stored_bytes_min: int) -> int:
         """The largest inflated size of the entries that take so much of the pack; `offsets` are all, in order."""

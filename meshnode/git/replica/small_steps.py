@@ -41,6 +41,8 @@ PACKED_REFS_MAX: Final = 2_000
 """Most references of a replica whose packed-refs goes through the log, each time as a whole."""
 PACKED_BYTES_MAX: Final = 1 << 20
 """The same in bytes, for names that are very long."""
+CROWD: Final = 4
+"""Steps in one batch from which on writers wait for each other's files."""
 _NAME_BYTES_MAX: Final = 250
 """A reference that is no longer can be a file, and so can its lock."""
 _JOURNAL: Final = "mesh/journal"
@@ -94,7 +96,7 @@ class SmallSteps:
         if objects is None:
             return False
         line, gone = format_line(round_, encoded), FileState(f"{kept}.json", None)
-        if _moves_branches(round_) and self._redo.may_defer(key):
+        if _moves_branches(round_) and self._redo.may_defer(key, is_crowded=self._batches.together >= CROWD):
             end = self._redo.deferred.end_of(key, _HISTORY) or self._replicas.history(key).end()
             yield from self._redo.defer(
                 key, [*objects, *_plan_refs(round_.edits), FileState(_HISTORY, line, end), gone]

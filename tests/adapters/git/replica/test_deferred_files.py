@@ -12,6 +12,7 @@ import pytest
 
 from meshnode.base.errors import Overloaded, ReplicaBehind
 from meshnode.base.ids import Generation, RoundId
+from meshnode.base.waits import note_left_alone
 from meshnode.config import PushSettings
 from meshnode.git.disk import deferred_files
 from meshnode.git.disk.durable import Change
@@ -23,6 +24,7 @@ from meshnode.git.replica.objects import GitPackStore
 from meshnode.git.replica.pack_parser import format_entry, object_id
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import REF_DELTA, open_pack_of
+from meshnode.git.replica.small_steps import CROWD
 from tests.adapters.git.replica.test_small_steps import Node, failing, node
 from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import KEY, MAIN, SIDE
@@ -55,6 +57,29 @@ async def test_a_push_changes_the_log_alone(busy: Node) -> None:
     assert (await busy.stores.reader.references(KEY)).refs[MAIN] == busy.tip
     assert [(one.kind, one.path) for one in busy.changes] == 2 * [(kind, *busy.log()) for kind in ("write", "sync")]
     await busy.check(ALL + 1)
+
+
+async def test_where_steps_crowd_the_disk_a_first_round_is_deferred_too_unless_somebody_has_just_read(
+    node: Node,
+) -> None:
+    async def push_in_a_crowd() -> bool:
+        round_ = await node.vote()
+        note_left_alone()  # then its step goes to the disk in this very turn
+        others = [node.store._small._batches.begin(one for one in ()) for _ in range(CROWD - 1)]
+        await node.apply(round_)
+        await asyncio.gather(*others)
+        return stock_refs(node.path)[MAIN] != node.tip
+
+    await node.push()
+    await node.stores.reader.references(KEY)
+    node.replicas.redo.deferred.after_rounds = 100
+    assert await push_in_a_crowd()
+    await node.check(2)
+    assert not await push_in_a_crowd()
+    for _ in range(2):
+        node.replicas.redo.turn()
+    assert await push_in_a_crowd()
+    await node.check(4)
 
 
 async def test_a_turn_is_due_long_before_a_round_would_have_to_write_the_files(node: Node) -> None:
@@ -232,7 +257,8 @@ def test_a_joined_pack_has_each_object_once() -> None:
     pack, index, *gone = join_packs(files)
     assert {(one.name, one.data) for one in gone} == {(name, None) for name in files}
     with open_pack_of(pack.data, index.data, 32) as joined:
-        assert (joined.count, joined.whole_entries()) == (4, blobs(b"a", b"b", b"c", b"d"))
+        entries = {name.hex(): entry for name, (_, entry) in joined.whole_entries().items()}
+        assert (joined.count, entries) == (4, blobs(b"a", b"b", b"c", b"d"))
 
 
 def test_a_pack_that_has_all_of_the_others_objects_does_not_go() -> None:
