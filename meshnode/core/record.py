@@ -146,6 +146,8 @@ def outcome_of(record: Record | None, round_: Round) -> RoundOutcome:
 
 def consistent_nodes(record: Record, partition: Partition) -> tuple[NodeId, ...]:
     """Replicas the record believes in, in the partition's order. A node outside the partition is never one."""
+    if not record.inconsistent:
+        return partition.replicas
     return tuple(node for node in partition.replicas if node not in record.inconsistent)
 
 

@@ -182,7 +182,7 @@ class NodeActivity:
 
     def trouble_of(self, key: ReplicaKey, trouble: Trouble) -> ReplicaTrouble | None:
         """What is known of this trouble of a replica; None where it has none."""
-        return self._troubles.get((key, trouble))
+        return self._troubles.get((key, trouble)) if self._troubles else None
 
     def note_trouble(self, key: ReplicaKey, trouble: Trouble, reason: str, *, is_serving: bool = False) -> None:
         """Note what is wrong with a replica; it is so since the first note."""
@@ -197,7 +197,8 @@ class NodeActivity:
 
     def end_trouble(self, key: ReplicaKey, trouble: Trouble) -> None:
         """Note that this is over. Idempotent."""
-        self._troubles.pop((key, trouble), None)
+        if self._troubles:
+            self._troubles.pop((key, trouble), None)
 
     def was_here(self, key: ReplicaKey) -> bool:
         """Whether the replica is consistent, or was when it went a short while ago."""

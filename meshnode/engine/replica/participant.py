@@ -227,6 +227,11 @@ class Participant:
             log.info("commit_failed_here", extra={"round": round_id, "error": str(error)})
             self._replicas.report_behind(key, error.message)
 
+    async def commit_own(self, round_: Round) -> None:
+        """`commit_to_end` of a round that this node has led: its writer may be back already, and wait for it."""
+        key = round_.key
+        await self._replicas.settling.beside(key, self.commit_to_end(key, round_.round_id, round_.generation))
+
     async def commit_to_end(self, key: ReplicaKey, round_id: RoundId, generation: Generation) -> Generation:
         """`commit` for a task that is not to be cancelled."""
         note_left_alone()

@@ -154,9 +154,10 @@ class Replicas:
         state = await self.disk.store.load(key)
         if state is not None and state.prepared:
             ages = self._open_since_ms.get(key, {})
-            self._open_since_ms[key] = {
-                known.round_id: ages.get(known.round_id, self._begun_ms(known)) for known in state.prepared
-            }
+            if len(ages) != 1 or len(state.prepared) != 1 or state.prepared[0].round_id not in ages:
+                self._open_since_ms[key] = {
+                    known.round_id: ages.get(known.round_id, self._begun_ms(known)) for known in state.prepared
+                }
         else:
             self._open_since_ms.pop(key, None)
         return state

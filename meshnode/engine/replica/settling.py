@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import field
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from meshnode.base.errors import (
     CatalogUnavailable,
@@ -33,6 +33,8 @@ from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.ports import ReplicaState, Trouble
+
+T = TypeVar("T")
 
 WAIT_MIN_MS: Final = 500
 WAIT_MAX_MS: Final = 5_000
@@ -57,6 +59,8 @@ class Settling:
     settle: Settle
     on_blocked: Callable[[ReplicaKey, str], None]
     _running: dict[ReplicaKey, asyncio.Task[ReplicaState | None]] = field(default_factory=dict, init=False)
+    _applying: dict[ReplicaKey, asyncio.Future[None]] = field(default_factory=dict, init=False)
+    """Ends with what `beside` is doing."""
     _late: set[ReplicaKey] = field(default_factory=set, init=False)
     """Replicas whose running task somebody has waited for in vain."""
     _usual_ms: float = field(default=0.0, init=False)
@@ -70,22 +74,36 @@ class Settling:
             MeshError: it cannot be done now.
         """
         state = await self.load(key)
-        if state is not None and not state.prepared and state.round_id == record.round_id:
+        if _is_settled(state, record):
             return state
         time_ms += 0 if state is None else sum(waiting.extra_ms for waiting in state.prepared)
         now_s = asyncio.get_running_loop().time
         due_s = now_s() + time_ms / 1_000
+        if key in self._applying and await ends_within(self._applying[key], time_ms / 1_000):
+            state = await self.load(key)
+            if _is_settled(state, record):
+                return state
         while True:
             task = self._running.get(key)
             is_for_this = task is None or task.done()
             if task is None or task.done():
-                task = self._running[key] = self.supervisor.spawn("replica-settle", self._timed(key, record))
+                task = self._running[key] = self.supervisor.spawn("replica-settle", self._settle(key, record))
                 task.add_done_callback(lambda ended: self._end(key, ended))
             if not await ends_within(task, due_s - now_s()):
                 raise DeadlineExceeded("published writes are not applied in time", time_ms=time_ms)
             state = task.result()
             if is_for_this or state is None or state.generation >= record.generation:
                 return state
+
+    async def beside(self, key: ReplicaKey, applying: Awaitable[object]) -> None:
+        """Await what applies a published round anyway. Whoever comes meanwhile waits for that first, and mostly needs no task."""
+        ended = self._applying[key] = asyncio.get_running_loop().create_future()
+        try:
+            await self._timed(key, applying)
+        finally:
+            ended.set_result(None)
+            if self._applying.get(key) is ended:
+                del self._applying[key]
 
     async def in_time(self, key: ReplicaKey, record: Record) -> ReplicaState | None:
         """`within` for whoever may turn to another replica instead. Raises ReplicaBehind, Corrupt."""
@@ -109,13 +127,16 @@ class Settling:
         """How long a read or write waits just now."""
         return round(min(max(WAIT_FACTOR * self._usual_ms, WAIT_MIN_MS), WAIT_MAX_MS))
 
-    async def _timed(self, key: ReplicaKey, record: Record) -> ReplicaState | None:
-        """Settle, and learn from how long that took, unless something was in the way: that says nothing of other replicas."""
+    async def _settle(self, key: ReplicaKey, record: Record) -> ReplicaState | None:
         note_left_alone()
+        return await self._timed(key, self.settle(key, record))
+
+    async def _timed(self, key: ReplicaKey, applying: Awaitable[T]) -> T:
+        """Learn from how long it takes, unless something was in the way: that says nothing of other replicas."""
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         is_blocked = self.activity.trouble_of(key, Trouble.BLOCKED) is not None
-        state = await self.settle(key, record)
+        state = await applying
         took_ms = 1_000 * (loop.time() - began_s)
         if not is_blocked and took_ms <= WAIT_MAX_MS:
             self._usual_ms = max(took_ms, _FADING * self._usual_ms)
@@ -131,3 +152,7 @@ class Settling:
         return ReplicaBehind(
             "this replica cannot apply what is published just now", node=self.own, wanted=record.generation, **facts
         )
+
+
+def _is_settled(state: ReplicaState | None, record: Record) -> bool:
+    return state is not None and not state.prepared and state.round_id == record.round_id

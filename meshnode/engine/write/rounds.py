@@ -285,7 +285,7 @@ class _Run:
         driver, round_ = self._driver, self._round
         begun_ms = driver.site.clock.monotonic_ms()
         try:
-            await driver.participant.commit_to_end(round_.key, round_.round_id, round_.generation)
+            await driver.participant.commit_own(round_)
             driver.site.meter.time_round("commit", (driver.site.clock.monotonic_ms() - begun_ms) / 1000)
         except MeshError as error:
             _LOG.exception("commit_failed_here", error, round=round_.round_id, repository=round_.repository)
