@@ -91,7 +91,7 @@ class GitUpkeep:
         git_dir = self._replicas.layout.repository(key)
         directory = git_dir / "objects" / "pack"
         names = {pack.name for pack in packs if pack.objects}
-        window = self._search.window(key)
+        window = self._search.window(key, packs)
         async with self._replicas.lock(key):
             await on_disk(end_exchanges, git_dir, self._places)
         before = _names_in(await on_disk(_files_in, directory))
@@ -108,7 +108,7 @@ class GitUpkeep:
                 if is_all and sum(pack.objects for pack in packs) >= BITMAP_OBJECTS_MIN:
                     made = await self._pack_with_bitmap(key, place, window, is_urgent=is_urgent)
                 made = made or await self._pack(key, place, objects, sorted(names), window, is_urgent=is_urgent)
-                self._search.note(key, packs, await on_disk(os.path.getsize, place / f"{made}.pack"))
+                self._search.note(key, packs, window, await on_disk(os.path.getsize, place / f"{made}.pack"))
                 old = await self._put_in_place(key, place, made, sorted(names - {made}), state.object_format)
         finally:
             self._places.discard(place)
