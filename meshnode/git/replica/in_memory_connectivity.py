@@ -16,6 +16,7 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain, filterfalse
 from typing import Final
 
 from meshnode.base.errors import Corrupt, MeshError
@@ -65,9 +66,13 @@ async def find_footing_of(
 ) -> frozenset[str] | None:
     """`find_footing` for objects that were read already."""
     try:
-        links = _Links(brought)
-        is_connected = links.follow(tips, references) and await links.meet(read)
-        return frozenset(links.parents) if is_connected and (brought.is_checked or links.has_seen_all()) else None
+        for is_thorough in (False, True):
+            links = _Links(brought, is_thorough)
+            if not links.follow(tips, references) or not await links.meet(read):
+                return None
+            if brought.is_checked or links.has_seen_all():
+                return frozenset(links.parents)
+        return None
     except MeshError:  # damage, too large, no answer: git says what it is
         return None
 
@@ -104,12 +109,8 @@ def _read(pack: NewPack) -> Brought | None:
     return Brought(kinds, contents, trees, pack.hash_bytes, is_checked=True)
 
 
-@dataclass(slots=True)
-class _Pair:
-    """A tree of the pack, and the trees in its place below the parents."""
-
-    tree: ObjectId
-    beside: list[ObjectId]
+_Level = dict[ObjectId, list[ObjectId]]
+"""Trees of the pack at one depth, each with the trees in its place below the parents."""
 
 
 @dataclass(slots=True)
@@ -117,6 +118,8 @@ class _Links:
     """The walk over one push."""
 
     brought: Brought
+    is_thorough: bool
+    """Whether entries that have not changed are looked at too: few packs bring a tree that the parents have in its place."""
     parents: dict[ObjectId, None] = field(default_factory=dict)
     """What references name and the pack stands on: commits, but for what tags name."""
     _roots: list[ObjectId] = field(default_factory=list)
@@ -125,7 +128,6 @@ class _Links:
     """What the parents' trees name: whether it is a directory, and which."""
     _unlisted: list[set[bytes]] = field(default_factory=list)
     """Entries of such trees that are not in `_reached` yet: most pushes move nothing, and never ask."""
-    _brought_ids: set[bytes] = field(default_factory=set)
     _seen: set[ObjectId] = field(default_factory=set)
 
     def follow(self, tips: Iterable[ObjectId], references: Collection[str]) -> bool:
@@ -168,52 +170,55 @@ class _Links:
             return True
         beside = await self._parent_trees(read)
         self._reached |= {(True, bytes.fromhex(oid)) for oid in beside}
-        self._brought_ids = set(map(bytes.fromhex, self.brought.kinds))
-        level: list[_Pair] = []
+        level: _Level = {}
         for root in self._roots:
             if root in self.brought.kinds:
                 self._seen.add(root)
-                level.append(_Pair(root, beside))
+                level[root] = beside
             elif root not in beside:
                 return False
         while level:
-            wanted = list({oid: None for pair in level for oid in pair.beside})
+            wanted = list(dict.fromkeys(chain.from_iterable(level.values())))
             known = dict(zip(wanted, await self._trees(read, wanted), strict=True))
-            below: dict[ObjectId, _Pair] = {}
-            for pair in level:
-                if not self._look_into(pair, [known[oid] for oid in pair.beside], below):
+            below: _Level = {}
+            for tree, beside in level.items():
+                before = known[beside[0]] if len(beside) == 1 else set[bytes]().union(*map(known.__getitem__, beside))
+                if not self._look_into(tree, before, below):
                     return False
-            level = list(below.values())
+            level = below
         return True
 
-    def _look_into(self, pair: _Pair, beside: Sequence[set[bytes]], below: dict[ObjectId, _Pair]) -> bool:
-        """Look at the entries of a tree that are new, or name what the pack brings; `below` gains the directories among the latter."""
-        rows = self.brought.trees.get(pair.tree)
+    def _look_into(self, tree: ObjectId, before: set[bytes], below: _Level) -> bool:
+        """Look at the entries of a tree that are not among those `before`; `below` gains the directories that the pack brings."""
+        brought = self.brought
+        rows = brought.trees.get(tree)
         if rows is None or (rows and not rows[-1]):
             return False
-        length, brought = self.brought.hash_bytes, self._brought_ids
-        before = beside[0] if len(beside) == 1 else set[bytes]().union(*beside)
-        directories: dict[bytes, _Pair] = {}
-        for row in [row for row in rows if row not in before or row[-length:] in brought]:
+        length, kinds = brought.hash_bytes, brought.kinds
+        directories: dict[bytes, list[ObjectId]] = {}
+        for row in rows if self.is_thorough else filterfalse(before.__contains__, rows):
+            oid = ObjectId(row[-length:].hex())
+            kind = kinds.get(oid)
+            if kind == "blob" and row.startswith(b"100") and row.find(b" .git") < 0:
+                continue  # most are such
             mode, _, name = row[: -length - 1].partition(b" ")
-            oid, is_directory = ObjectId(row[-length:].hex()), mode == _TREE
-            is_unchecked = not self.brought.is_checked and row not in before
+            is_unchecked = not brought.is_checked and row not in before
             if is_unchecked and (mode == _GITLINK or (name in READ_BY_GIT and not self._is_plain(name, oid))):
                 return False
             if mode == _GITLINK:
                 continue
-            kind = self.brought.kinds.get(oid)
             if kind is None:
-                if not self._is_reached(is_directory, row[-length:]):
+                if row not in before and not self._is_reached(mode == _TREE, row[-length:]):
                     return False
-            elif kind != ("tree" if is_directory else "blob"):
+            elif kind != ("tree" if mode == _TREE else "blob"):
                 return False
-            elif is_directory and oid not in self._seen:
+            elif kind == "tree" and oid not in self._seen:
                 self._seen.add(oid)
-                below[oid] = directories[row[:-length]] = _Pair(oid, [])
-        for row in before if directories else ():
-            if row[:-length] in directories:
-                directories[row[:-length]].beside.append(ObjectId(row[-length:].hex()))
+                below[oid] = directories[row[:-length]] = []
+        if directories:
+            for row in before if self.is_thorough else before.difference(rows):
+                if (beside := directories.get(row[:-length])) is not None:
+                    beside.append(ObjectId(row[-length:].hex()))
         return True
 
     def _is_reached(self, is_directory: bool, raw_oid: bytes) -> bool:
