@@ -103,15 +103,15 @@ class SqliteCatalog:
         yield WatchEvent("", watch.revision)
         while not self._closing.is_set():
             try:
-                changes = await self._changes(watch.revision)
+                changes, watch.found = watch.found or await self._changes(watch.revision), None
             except CatalogUnavailable:
                 await self._pause()
                 continue
-            watch.revision = changes.revision
+            told, watch.revision = watch.revision, changes.revision
             if changes.is_gap:
                 yield WatchEvent("", changes.revision)
             for changed_at, key in changes.keys:
-                if key.startswith(prefix):
+                if changed_at > told and key.startswith(prefix):
                     yield WatchEvent(key, changed_at)
             if changes.is_whole:
                 await self._rest(watch)
@@ -188,7 +188,10 @@ class SqliteCatalog:
             return watches
         concerned, keys = [], "".join([f"\0{key}" for _, key in changes.keys])
         for watch in watches:
-            if watch.revision > changes.revision or (watch.revision < changes.revision and f"\0{watch.prefix}" in keys):
+            if watch.revision > changes.revision:
+                concerned.append(watch)
+            elif watch.revision < changes.revision and f"\0{watch.prefix}" in keys:
+                watch.found = changes
                 concerned.append(watch)
             else:
                 watch.revision = changes.revision
@@ -208,4 +211,6 @@ class _Watch:
 
     prefix: str
     revision: int
+    found: Changes | None = None
+    """What it was woken for, since that revision or an earlier one."""
     is_woken: asyncio.Event = field(default_factory=asyncio.Event)
