@@ -144,10 +144,6 @@ def _format(time_s: float, level: str, source: str, event: str, fields: Mapping[
     """A line as it comes where one look at all of it finds nothing to take out."""
     if not _FIXED.isdisjoint(fields):
         fields = {f"{name}_" if name in _FIXED else name: value for name, value in fields.items()}
-    fields = {
-        **fields,
-        **{name: _plain(name, value) for name, value in fields.items() if type(value) not in _SIMPLE},
-    }
     line: dict[str, Any] = {
         "time": f"{_second(int(time_s))}.{int(time_s % 1 * 1_000):03}Z",
         "level": level,
@@ -156,6 +152,8 @@ def _format(time_s: float, level: str, source: str, event: str, fields: Mapping[
         **{name: value for name, variable in CONTEXT.items() if (value := variable.get())},
         **fields,
     }
+    for name in [name for name, value in fields.items() if type(value) not in _SIMPLE]:
+        line[name] = _plain(name, fields[name])
     if trace:
         line["traceback"] = redact(trace)[-8 * FIELD_CHARACTERS_MAX :]
     text = format_ascii_json(line)
@@ -279,12 +277,12 @@ def _second(since_1970_s: int) -> str:
 
 
 def _plain(name: str, value: object) -> object:
-    if value is None or isinstance(value, int):
+    if isinstance(value, float):
+        return value if isfinite(value) else str(value)
+    if value is None or isinstance(value, int) or (type(value) is dict and not value):
         return value
     if type(value) is str:
         return redact(value[:FIELD_CHARACTERS_MAX], name=name)
-    if isinstance(value, float):
-        return value if isfinite(value) else str(value)
     if isinstance(value, (list, tuple, set, frozenset)):
         return [_plain(name, item) for item in list(value)[:100]]
     if isinstance(value, Mapping):

@@ -49,6 +49,8 @@ class GitPackStore:
         self._push = push
         self._objects = objects
         self._small: dict[tuple[ReplicaKey, RoundId], GitSmallPush] = {}
+        self._joined: WholePack | None = None
+        """What `join` has just made: its checksums need no check."""
         index_arguments(push)
 
     async def open_ingest(
@@ -94,7 +96,10 @@ class GitPackStore:
             raise Corrupt("replica has another object format", object_format=state.object_format, wanted=object_format)
         if len(pack.data) > self._push.pack_bytes_max:
             raise Overloaded("pack is too large", bytes_max=self._push.pack_bytes_max)
-        await in_background(len(pack.data) // _BYTES_PER_ITEM, check_whole, pack, object_format)
+        if pack is self._joined:
+            self._joined = None
+        else:
+            await in_background(len(pack.data) // _BYTES_PER_ITEM, check_whole, pack, object_format)
         self._replicas.hold_pack(key, round_id, pack)
 
     async def read_small(
@@ -133,7 +138,8 @@ class GitPackStore:
 
     def join(self, pushes: Sequence[SmallPush], object_format: str) -> WholePack:
         """One pack of what several small pushes of this store bring."""
-        return write_pack(held_of(push for push in pushes if isinstance(push, GitSmallPush)), object_format)
+        self._joined = write_pack(held_of(push for push in pushes if isinstance(push, GitSmallPush)), object_format)
+        return self._joined
 
     def note_written(self, key: ReplicaKey, pushes: Sequence[SmallPush]) -> None:
         """Keep commits and trees of small pushes that are published, as if they had been read."""

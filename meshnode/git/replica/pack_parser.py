@@ -83,7 +83,8 @@ class SmallPack:
         pack = cls(data, object_format)
         try:
             pack._read()
-            pack._resolve({})
+            if pack._deltas:
+                pack._resolve({})
         except (_Odd, IndexError, zlib.error, MeshError) as error:
             if isinstance(error, InvalidRequest):
                 raise
@@ -94,6 +95,11 @@ class SmallPack:
     def pack_id(self) -> str:
         """The checksum that the pack ends with."""
         return self._data[-self._length :].hex()
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether no object is a delta any more."""
+        return not self._deltas
 
     @property
     def bases(self) -> list[ObjectId]:
@@ -219,7 +225,8 @@ def object_id(object_format: str, kind: str, content: bytes) -> ObjectId:
             return ObjectId(str(pygit2.hash(content)))
         except (pygit2.GitError, ValueError) as error:
             raise Corrupt("content was made to have another object's id") from error
-    return ObjectId(checksum_of(object_format, b"%s %d\0" % (kind.encode(), len(content)) + content).hex())
+    whole = b"%s %d\0%b" % (kind.encode(), len(content), content)
+    return ObjectId(_HASHES[object_format](whole, usedforsecurity=False).hexdigest())
 
 
 def format_entry(kind: str, content: bytes) -> bytes:

@@ -111,7 +111,7 @@ class GitSmallPush:
         pack = await in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
         if catch_up is not None:
             await catch_up()
-        if pack is None or not await _complete(around, pack):
+        if pack is None or not (pack.is_whole or await _complete(around, pack)):
             return None
         brought = _check(pack.objects, HASH_BYTES[object_format])
         if brought is None or not brought.kinds.keys() >= {*tips} or {*map(brought.kinds.get, commits)} - {"commit"}:
@@ -195,7 +195,7 @@ async def _complete(around: Surroundings, pack: SmallPack) -> bool:
     """Get what deltas of the pack stand on from the replica; whether all objects are whole then."""
     wanted = pack.bases
     if not wanted:
-        return pack.resolve({})
+        return False
     try:
         found = await around.read(wanted, CONTENT_BYTES_MAX)
     except MeshError:  # too large, damaged, no answer: git says what it is
