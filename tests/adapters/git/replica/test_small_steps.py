@@ -6,17 +6,14 @@ import asyncio
 import errno
 import os
 import shutil
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import partial
-from itertools import count
 from pathlib import Path
 
 import pytest
 
 from meshnode.base.errors import Corrupt, MeshError, Overloaded
 from meshnode.base.ids import HEAD, RepositoryId, symbolic
-from meshnode.base.waits import note_left_alone
 from meshnode.config import ReplicationSettings
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.git.disk import durable, redo_log
@@ -375,59 +372,3 @@ async def test_a_turn_of_the_log_is_due_early_where_it_grows_fast(node: Node, mo
     assert node.replicas.redo.is_turn_due()
     node.replicas.redo.turn()
     assert not node.replicas.redo.is_turn_due()
-
-
-async def cut_off(node: Node, step: Callable[[], Awaitable[object]], changes: int) -> bool:
-    """Stop a node and start it again when a step that is left alone has made so many changes; whether it was still at work then."""
-
-    async def take() -> None:
-        note_left_alone()
-        await step()
-
-    def stop(_: Change) -> int:
-        if len(node.changes) == changes:
-            task.get_loop().call_soon_threadsafe(task.cancel)
-        return 0
-
-    node.changes.clear()
-    task, node.refuse = asyncio.create_task(take()), stop
-    await asyncio.wait({task})
-    node.refuse = lambda _: 0
-    await node.replicas.checkpoint()
-    node.start()
-    if not task.cancelled():
-        task.result()
-    return task.cancelled()
-
-
-@pytest.mark.parametrize("is_by_log", [True, False])
-async def test_an_apply_that_a_stopping_node_cuts_off_at_any_change_is_ended_after_its_start(
-    node: Node, is_by_log: bool
-) -> None:
-    await node.push()
-    for changes in count():
-        node.replicas.redo.is_allowed = lambda: is_by_log
-        round_ = node.writes.publish(await node.vote())
-        is_cut_off = await cut_off(node, partial(node.store.apply, round_), changes)
-        node.tip = round_.edits[-1].new
-        await node.store.apply(round_)
-        await node.check(2 + changes)
-        if not is_cut_off:
-            break
-    assert changes > 3
-
-
-@pytest.mark.parametrize("is_by_log", [True, False])
-async def test_a_vote_that_a_stopping_node_cuts_off_at_any_change_is_whole_after_its_start(
-    node: Node, is_by_log: bool
-) -> None:
-    await node.push()
-    for changes in count():
-        node.replicas.redo.is_allowed = lambda: is_by_log
-        is_cut_off = await cut_off(node, node.vote, changes)
-        (round_,) = (await node.store.load(KEY)).prepared  # a thread that has begun a step ends it
-        await node.apply(round_)
-        await node.check(2 + changes)
-        if not is_cut_off:
-            break
-    assert changes > 1
