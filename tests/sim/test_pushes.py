@@ -434,3 +434,19 @@ def test_what_a_broken_off_push_leaves_is_removed_even_if_it_is_broken_off_twice
         assert is_done.is_set(), "a node that stops cleans up as far as it gets"
 
     play(story)
+
+
+def test_what_a_pusher_is_told_first_needs_no_file_of_the_replica(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Stock git asks before each push: files that are deferred would be written each time."""
+
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        await cluster.set_ref("n1", NAME, A)
+        engine = cluster.engine("n1")
+        reader = engine.replicas.disk.reader
+        monkeypatch.setattr(reader, "references", reader.snapshot)
+        monkeypatch.setattr(reader, "snapshot", None)
+        reply = await engine.transport.info_refs(request(NAME), GitService.RECEIVE_PACK)
+        assert f"{A} {MAIN}".encode() in b"".join([data async for data in reply.body])
+
+    play(story)

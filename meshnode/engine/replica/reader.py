@@ -67,6 +67,13 @@ class Reader:
             key = await self._meant_key(name, consistency)
         return await self._guarded(key, self._view_unverified(key, name, consistency))
 
+    async def view_of_references(self, name: RepositoryName) -> ReadView:
+        """A verified `view` for whoever goes on to no object: files that are deferred stay so."""
+        self.replicas.activity.note_read()
+        record = await self.records.find(name)
+        await self.replicas.ready(record.key)
+        return await self._guarded(record.key, self._view_at(record.key, record, is_alone=True))
+
     def report_damage(self, key: ReplicaKey, reason: str) -> None:
         """Have a replica looked at whose objects could not be read."""
         self.on_doubt(key, reason)
@@ -129,7 +136,7 @@ class Reader:
         except (CatalogUnavailable, ReplicaBehind):
             return None
 
-    async def _view_at(self, key: ReplicaKey, record: Record) -> ReadView:
+    async def _view_at(self, key: ReplicaKey, record: Record, *, is_alone: bool = False) -> ReadView:
         """This node's replica at or past a record just read."""
         partition = self.membership.partition(record.partition)
         is_believed = self.site.own in consistent_nodes(record, partition)
@@ -150,7 +157,8 @@ class Reader:
             await self._check_position(key, record, state)
         if state.generation == record.generation and state.refs_digest != record.refs_digest:
             raise Corrupt("I9: this replica's references differ from the record's", node=self.site.own)
-        snapshot = await self.replicas.disk.reader.snapshot(key)
+        reader = self.replicas.disk.reader
+        snapshot = await (reader.references(key) if is_alone else reader.snapshot(key))
         return ReadView(key=key, name=record.name, snapshot=snapshot, record=record)
 
     async def _check_position(self, key: ReplicaKey, record: Record, state: ReplicaState) -> None:

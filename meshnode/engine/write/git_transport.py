@@ -99,7 +99,10 @@ class GitTransport:
             try:
                 if node != self.site.own:
                     return await self.remote.info_refs(node, replace(request, is_forwarded=True), service)
-                view = await self.reader.view(request.name, request.consistency)
+                if service is GitService.RECEIVE_PACK:
+                    view = await self.reader.view_of_references(request.name)
+                else:
+                    view = await self.reader.view(request.name, request.consistency)
             except ELSEWHERE as error:
                 self._passed_over(request, node, error, errors)
                 continue
