@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from meshnode.base.errors import ReplicaBehind
+from meshnode.base.errors import Overloaded, ReplicaBehind
 from meshnode.base.ids import NodeId
 from meshnode.core.round import EDITS_PER_MS, ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
@@ -55,3 +56,47 @@ def test_a_large_round_is_waited_for_longer(edits: int) -> None:
             run_virtual(read())
     else:
         run_virtual(read())
+
+
+@pytest.mark.parametrize("ending", ["applied", "failed", "hangs"])
+def test_who_comes_while_a_round_is_applied_anyway_waits_for_that_and_settles_only_if_it_must(ending: str) -> None:
+    waiting, record, settled = a_round(), a_record(), []
+    done = SimpleNamespace(prepared=(), round_id=record.round_id, generation=record.generation)
+    states = [SimpleNamespace(prepared=(waiting,))]
+
+    async def load(_key):
+        return states[-1]
+
+    async def apply():
+        await asyncio.sleep(TAKES_MS / 1_000 if ending == "hangs" else 0.01)
+        if ending == "failed":
+            raise Overloaded("no space left on device")
+        states.append(done)
+
+    async def settle(_key, _record):
+        settled.append(True)
+        await asyncio.wait({applying})  # as for the replica's lock
+        return done
+
+    async def read():
+        nonlocal applying
+        settling = Settling(
+            own=NodeId("n1"),
+            supervisor=Tasks(),
+            activity=NodeActivity(SystemClock()),
+            load=load,
+            settle=settle,
+            on_blocked=lambda _key, _reason: None,
+        )
+        applying = asyncio.create_task(settling.beside(waiting.key, apply()))
+        await asyncio.sleep(0)
+        (found,) = await asyncio.gather(settling.in_time(waiting.key, record), return_exceptions=True)
+        took_ms = 1_000 * asyncio.get_running_loop().time()
+        await asyncio.gather(applying, return_exceptions=True)
+        return found, took_ms
+
+    applying = None
+    found, took_ms = run_virtual(read())
+    assert isinstance(found, ReplicaBehind) if ending == "hangs" else found is done
+    assert took_ms <= WAIT_MIN_MS + 1
+    assert bool(settled) is (ending != "applied")
