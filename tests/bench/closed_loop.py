@@ -9,7 +9,8 @@ import re
 import selectors
 import socket
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from itertools import cycle
 from typing import Final
 
 TIMEOUT_S: Final = 120
@@ -25,37 +26,44 @@ def post(path: str, content_type: str, body: bytes) -> bytes:
     return f"{head}\r\n\r\n".encode() + body
 
 
-def send_all(clients: Iterable[tuple[int, Iterable[bytes]]], on_answer: OnAnswer) -> None:
-    """Have each client, a port and its requests, send the next one when the one before is answered."""
+def send_all(clients: Iterable[tuple[Sequence[int], Iterable[bytes]]], on_answer: OnAnswer) -> None:
+    """Have each client, ports and its requests, send the next one when the one before is answered, to its ports by turns."""
     with selectors.DefaultSelector() as selector:
-        for port, requests in clients:
-            _Client(selector, port, requests, on_answer).send_next()
+        for ports, requests in clients:
+            _Client(selector, ports, requests, on_answer).send_next()
         while selector.get_map():
             ready = selector.select(TIMEOUT_S)
             assert ready, "nobody is answered"
             for key, _ in ready:
-                key.data.read()
+                key.data.read(key.fileobj)
 
 
 class _Client:
-    def __init__(self, selector: selectors.BaseSelector, port: int, requests: Iterable[bytes], on_answer: OnAnswer):
-        self._selector, self._port, self._requests, self._on_answer = selector, port, iter(requests), on_answer
-        self._socket: socket.socket | None = None
-        self._answer, self._began = b"", 0.0
+    def __init__(
+        self, selector: selectors.BaseSelector, ports: Sequence[int], requests: Iterable[bytes], on_answer: OnAnswer
+    ):
+        self._selector, self._requests, self._on_answer = selector, zip(cycle(ports), requests), on_answer
+        self._sockets: dict[int, socket.socket] = {}
+        self._port, self._answer, self._began = 0, b"", 0.0
 
     def send_next(self) -> None:
-        for request in self._requests:
-            self._answer, self._began = b"", time.perf_counter()
+        for port, request in self._requests:
+            self._port, self._answer, self._began = port, b"", time.perf_counter()
             try:
-                (self._socket or self._connect()).sendall(request)
+                (self._sockets.get(port) or self._connect()).sendall(request)
                 return
             except OSError as error:
                 self._end(error)
-        self._close()
+        for port in list(self._sockets):
+            self._close(port)
 
-    def read(self) -> None:
+    def read(self, ready: socket.socket) -> None:
+        if ready is not self._sockets.get(self._port):  # one that waits for its turn was closed by the server
+            for port in [port for port, one in self._sockets.items() if one is ready]:
+                self._close(port)
+            return
         try:
-            piece = self._socket.recv(1 << 16)
+            piece = ready.recv(1 << 16)
         except OSError:
             piece = b""
         self._answer += piece
@@ -64,26 +72,25 @@ class _Client:
         if body is None and piece:
             return
         if b"\r\nconnection: close" in head.lower():
-            self._close()
+            self._close(self._port)
         self._end(ConnectionError(f"the answer broke off: {self._answer[:300]!r}") if body is None else body)
         self.send_next()
 
     def _end(self, result: bytes | OSError) -> None:
         self._on_answer(result, time.perf_counter() - self._began)
         if isinstance(result, OSError):
-            self._close()
+            self._close(self._port)
 
     def _connect(self) -> socket.socket:
-        self._socket = socket.create_connection(("127.0.0.1", self._port))
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self._selector.register(self._socket, selectors.EVENT_READ, self)
-        return self._socket
+        made = self._sockets[self._port] = socket.create_connection(("127.0.0.1", self._port))
+        made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._selector.register(made, selectors.EVENT_READ, self)
+        return made
 
-    def _close(self) -> None:
-        if self._socket is not None:
-            self._selector.unregister(self._socket)
-            self._socket.close()
-            self._socket = None
+    def _close(self, port: int) -> None:
+        if (one := self._sockets.pop(port, None)) is not None:
+            self._selector.unregister(one)
+            one.close()
 
 
 def _body_of(head: bytes, rest: bytes) -> bytes | None:

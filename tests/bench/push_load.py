@@ -55,8 +55,9 @@ class _Writer:
 class PushLoad:
     """The writers of one server."""
 
-    def __init__(self, slugs: Sequence[str], writers: int) -> None:
-        """The writers are spread evenly over the repositories."""
+    def __init__(self, slugs: Sequence[str], writers: int, *, is_roaming: bool = False) -> None:
+        """The writers are spread evenly over the repositories. Each keeps to one node, unless it `is_roaming`, as behind a proxy."""
+        self._is_roaming = is_roaming
         self._slugs = slugs
         self._writers: list[_Writer] = []
         self._count = writers
@@ -82,7 +83,7 @@ class PushLoad:
         for number, slug in enumerate(self._slugs):
             names = ["refs/heads/main"]
             names += [f"refs/heads/w{one}" for one in range(self._count) if number == one % len(self._slugs)]
-            send_all([(ports[0], [_request(slug, name, ZERO, root.oid, objects) for name in names])], self._note)
+            send_all([(ports[:1], [_request(slug, name, ZERO, root.oid, objects) for name in names])], self._note)
         assert not self.failures, self.failures[0]
         self._seconds.clear()
         for number in range(self._count):
@@ -98,7 +99,11 @@ class PushLoad:
 
     def run(self, ports: Sequence[int]) -> float:
         """Send all that is prepared, each writer one after the other; seconds a push."""
-        clients = [(ports[number % len(ports)], writer.requests) for number, writer in enumerate(self._writers)]
+        count = len(ports) if self._is_roaming else 1
+        clients = [
+            ([ports[(number + turn) % len(ports)] for turn in range(count)], writer.requests)
+            for number, writer in enumerate(self._writers)
+        ]
         began = time.perf_counter()
         send_all(clients, self._note)
         took = time.perf_counter() - began
