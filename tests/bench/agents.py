@@ -25,9 +25,11 @@ def measure(bench: Bench) -> None:
     """One writer, many to one repository, many to one each, for a moment and for so long that packs are combined meanwhile; and what very many pushes leave behind."""
     _compare(bench, writers=1, pushes=40, aim="at most 1.0x, then 0.7x")
     _compare(bench, writers=32, pushes=12, aim="at most 0.2x, then 0.1x")
+    _compare(bench, writers=32, pushes=60, rounds=2, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=6, has_own=True, aim="at most 0.5x, then 0.25x")
     _compare(bench, writers=32, pushes=60, has_own=True, rounds=2, aim="at most 0.5x, then 0.25x")
+    _compare(bench, writers=32, pushes=60, has_own=True, is_roaming=True, rounds=2, aim="at most 0.5x, then 0.25x")
     _wear(bench, writers=32, pushes=2 if bench.is_quick else 9, turns=bench.rounds(9))
 
 
@@ -83,19 +85,31 @@ def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
     bench.table.add(Row(f"a clone after {total}", ours, other, "at most 1.3x", note))
 
 
-def _compare(bench: Bench, *, writers: int, pushes: int, aim: str, has_own: bool = False, rounds: int = 4) -> None:
+def _compare(
+    bench: Bench,
+    *,
+    writers: int,
+    pushes: int,
+    aim: str,
+    has_own: bool = False,
+    is_roaming: bool = False,
+    rounds: int = 4,
+) -> None:
     """Seconds a push, with all writers at work."""
     ports = {
         "three replicas": [bench.cluster.http_port(node) for node in bench.cluster.numbers],
         "http-backend": [bench.baseline.port],
     }
-    where = f"a repository each, {pushes} in a row" if has_own else "a branch each"
-    slugs = [f"agents/{writers}-{pushes}{'-own' * has_own}/{number}" for number in range(writers if has_own else 1)]
+    where = f"a {'repository' if has_own else 'branch'} each, {pushes} in a row{', to the nodes by turns' * is_roaming}"
+    slugs = [
+        f"agents/{writers}-{pushes}{'-own' * has_own}{'-roaming' * is_roaming}/{number}"
+        for number in range(writers if has_own else 1)
+    ]
     for slug in slugs:
         bench.cluster.meshnode("repo", "create", slug)
         bench.baseline.create(slug)
         git("config", "http.receivepack", "true", cwd=bench.baseline.path(slug))
-    loads = {way: PushLoad(slugs, writers) for way in ports}
+    loads = {way: PushLoad(slugs, writers, is_roaming=is_roaming) for way in ports}
     for way, load in loads.items():
         load.begin(ports[way])
     pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
