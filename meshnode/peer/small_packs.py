@@ -1,7 +1,9 @@
-"""Hands small pushes to the node that leads them: those to one repository that wait together travel in one signed call.
+"""Hands small pushes to the node that leads them: those that wait together travel in one signed call.
 
-    push -> is a call to that node under way for the repository?  no:  it goes at once
-                                                                  yes: it waits, and all that waited go in the next one
+    push -> has it company in its repository?  yes: the repository's line, whose writers share a round
+                                               no:  the node's line, with such pushes to other repositories
+    line -> are enough of its calls under way?  no:  a call begins, with all that wait
+                                                yes: they wait, and go in the next one
 
 A signature costs as much as all else that a node does for a small push that another one leads. One that is alone goes as it comes;
 those that meet wait for more while this node is busy. Implements `RemoteTransport.receive_small_pack`.
@@ -35,13 +37,15 @@ from meshnode.wire.transport import SMALL_PACKS_MAX
 METHOD: Final = "/mesh.v1.TransportService/ReceiveSmallPacks"
 CALLS_MAX: Final = 2
 """Most calls under way for one repository: while one is being written, the next one gathers."""
+MIXED_CALLS_MAX: Final = SMALL_PACKS_MAX
+"""The same for a node's own line. Each of its calls may be one push that waits long for its repository."""
 TURNS: Final = 25
 GATHER_MS_MAX: Final = 60
 """How long pushes that have met wait for more (`base/crowds.py`)."""
 BYTES_MAX: Final = 2 << 20
 """Most bytes of packs in one call."""
 
-Line = tuple[NodeId, RepositoryName]
+Line = tuple[NodeId, RepositoryName | None]
 
 
 @dataclass(eq=False)
@@ -72,15 +76,28 @@ class SmallPacks:
         """Have `node` lead a push. Raises as `RemoteTransport`."""
         message = pb.SmallPack(header=self._header(request), data=data, request_id=CONTEXT["request_id"].get() or "")
         push = _Push(message)
-        line = node, request.name
+        own: Line = node, request.name
+        line = own if self._crowds.has_company(own) else (node, None)
         self._waiting.setdefault(line, []).append(push)
         self._send_next(line)
-        return _reply_of(await self._crowds.join(line, push.report), node)
+        answer = self._crowds.join(line, push.report)
+        report = await (answer if line is own else self._crowds.join(own, answer))
+        return _reply_of(await self._claim(node, report.ticket, message.request_id) if report.ticket else report, node)
+
+    async def _claim(self, node: NodeId, ticket: str, request_id: str) -> pb.SmallPackReport:
+        """The report on a push that took long. Raises OutcomeUnknown: the node has had it, whatever it says now."""
+        try:
+            (report,) = await self._ask(node, [pb.SmallPack(ticket=ticket, request_id=request_id)])
+        except OutcomeUnknown:
+            raise
+        except MeshError as error:
+            raise _unknown(node, error.message) from error
+        return report
 
     def _send_next(self, line: Line) -> None:
         """Begin a call for all that wait, unless enough are under way or one is about to take them."""
         calls = self._calls.get(line, 0)
-        if line not in self._waiting or line in self._beginning or calls >= CALLS_MAX:
+        if line not in self._waiting or line in self._beginning or calls >= (CALLS_MAX if line[1] else MIXED_CALLS_MAX):
             return
         self._beginning.add(line)
         self._calls[line] = calls + 1
@@ -135,7 +152,8 @@ class SmallPacks:
         Raises:
             PeerUnavailable: it never had them, so that another node may. OutcomeUnknown: it did not say what became of them.
         """
-        request = pb.SmallPacks(packs=messages, together=True).SerializeToString()
+        is_mixed = len({message.header.repository for message in messages}) > 1
+        request = pb.SmallPacks(packs=messages, together=True, takes_tickets=is_mixed).SerializeToString()
         reports: list[pb.SmallPackReport] = []
         try:
             stream = await self._peers.open_stream(node, METHOD, request, self._limits.push_ms_max, request_metadata())

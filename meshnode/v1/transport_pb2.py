@@ -26,7 +26,7 @@ from meshnode.v1 import annotations_pb2 as mesh_dot_v1_dot_annotations__pb2
 from meshnode.v1 import common_pb2 as mesh_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17mesh/v1/transport.proto\x12\x07mesh.v1\x1a\x19mesh/v1/annotations.proto\x1a\x14mesh/v1/common.proto\"A\n\nSmallPacks\x12!\n\x05packs\x18\x01 \x03(\x0b\x32\x12.mesh.v1.SmallPack\x12\x10\n\x08together\x18\x02 \x01(\x08\"W\n\tSmallPack\x12(\n\x06header\x18\x01 \x01(\x0b\x32\x18.mesh.v1.TransportHeader\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x12\n\nrequest_id\x18\x03 \x01(\t\"\xbf\x01\n\x0fSmallPackReport\x12#\n\x08position\x18\x01 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x1f\n\x04made\x18\x03 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x0c\n\x04\x63ode\x18\x04 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x05 \x01(\t\x12\r\n\x05\x65rror\x18\x06 \x01(\x0c\x12+\n\tfollowing\x18\x07 \x03(\x0b\x32\x18.mesh.v1.SmallPackReport\"\xd7\x01\n\x0fTransportHeader\x12\x12\n\nrepository\x18\x01 \x01(\t\x12)\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x14.mesh.v1.Consistency\x12\x18\n\x10protocol_version\x18\x03 \x01(\r\x12\x11\n\tforwarded\x18\x04 \x01(\x08\x12\r\n\x05\x61\x63tor\x18\x05 \x01(\t\x12\x12\n\nmay_create\x18\x06 \x01(\x08\x12 \n\x05since\x18\x07 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x13\n\x0brequest_key\x18\x08 \x01(\t\"L\n\x0fInfoRefsRequest\x12(\n\x06header\x18\x01 \x01(\x0b\x32\x18.mesh.v1.TransportHeader\x12\x0f\n\x07service\x18\x02 \x01(\t\"H\n\x0eTransportChunk\x12(\n\x06header\x18\x01 \x01(\x0b\x32\x18.mesh.v1.TransportHeader\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"F\n\x11TransportResponse\x12#\n\x08position\x18\x01 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x32\xd3\x02\n\x10TransportService\x12L\n\x08InfoRefs\x12\x18.mesh.v1.InfoRefsRequest\x1a\x1a.mesh.v1.TransportResponse\"\x08\x88\xe7\x18\x01\x90\xe7\x18\x01\x30\x01\x12O\n\nUploadPack\x12\x17.mesh.v1.TransportChunk\x1a\x1a.mesh.v1.TransportResponse\"\x08\x88\xe7\x18\x01\x90\xe7\x18\x01(\x01\x30\x01\x12P\n\x0bReceivePack\x12\x17.mesh.v1.TransportChunk\x1a\x1a.mesh.v1.TransportResponse\"\x08\x88\xe7\x18\x02\x90\xe7\x18\x02(\x01\x30\x01\x12N\n\x11ReceiveSmallPacks\x12\x13.mesh.v1.SmallPacks\x1a\x18.mesh.v1.SmallPackReport\"\x08\x88\xe7\x18\x02\x90\xe7\x18\x04\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17mesh/v1/transport.proto\x12\x07mesh.v1\x1a\x19mesh/v1/annotations.proto\x1a\x14mesh/v1/common.proto\"X\n\nSmallPacks\x12!\n\x05packs\x18\x01 \x03(\x0b\x32\x12.mesh.v1.SmallPack\x12\x10\n\x08together\x18\x02 \x01(\x08\x12\x15\n\rtakes_tickets\x18\x03 \x01(\x08\"g\n\tSmallPack\x12(\n\x06header\x18\x01 \x01(\x0b\x32\x18.mesh.v1.TransportHeader\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x12\n\nrequest_id\x18\x03 \x01(\t\x12\x0e\n\x06ticket\x18\x04 \x01(\t\"\xcf\x01\n\x0fSmallPackReport\x12#\n\x08position\x18\x01 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x1f\n\x04made\x18\x03 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x0c\n\x04\x63ode\x18\x04 \x01(\t\x12\x0e\n\x06\x64\x65tail\x18\x05 \x01(\t\x12\r\n\x05\x65rror\x18\x06 \x01(\x0c\x12+\n\tfollowing\x18\x07 \x03(\x0b\x32\x18.mesh.v1.SmallPackReport\x12\x0e\n\x06ticket\x18\x08 \x01(\t\"\xd7\x01\n\x0fTransportHeader\x12\x12\n\nrepository\x18\x01 \x01(\t\x12)\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x14.mesh.v1.Consistency\x12\x18\n\x10protocol_version\x18\x03 \x01(\r\x12\x11\n\tforwarded\x18\x04 \x01(\x08\x12\r\n\x05\x61\x63tor\x18\x05 \x01(\t\x12\x12\n\nmay_create\x18\x06 \x01(\x08\x12 \n\x05since\x18\x07 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x13\n\x0brequest_key\x18\x08 \x01(\t\"L\n\x0fInfoRefsRequest\x12(\n\x06header\x18\x01 \x01(\x0b\x32\x18.mesh.v1.TransportHeader\x12\x0f\n\x07service\x18\x02 \x01(\t\"H\n\x0eTransportChunk\x12(\n\x06header\x18\x01 \x01(\x0b\x32\x18.mesh.v1.TransportHeader\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"F\n\x11TransportResponse\x12#\n\x08position\x18\x01 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x32\xd3\x02\n\x10TransportService\x12L\n\x08InfoRefs\x12\x18.mesh.v1.InfoRefsRequest\x1a\x1a.mesh.v1.TransportResponse\"\x08\x88\xe7\x18\x01\x90\xe7\x18\x01\x30\x01\x12O\n\nUploadPack\x12\x17.mesh.v1.TransportChunk\x1a\x1a.mesh.v1.TransportResponse\"\x08\x88\xe7\x18\x01\x90\xe7\x18\x01(\x01\x30\x01\x12P\n\x0bReceivePack\x12\x17.mesh.v1.TransportChunk\x1a\x1a.mesh.v1.TransportResponse\"\x08\x88\xe7\x18\x02\x90\xe7\x18\x02(\x01\x30\x01\x12N\n\x11ReceiveSmallPacks\x12\x13.mesh.v1.SmallPacks\x1a\x18.mesh.v1.SmallPackReport\"\x08\x88\xe7\x18\x02\x90\xe7\x18\x04\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -42,19 +42,19 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TRANSPORTSERVICE'].methods_by_name['ReceiveSmallPacks']._loaded_options = None
   _globals['_TRANSPORTSERVICE'].methods_by_name['ReceiveSmallPacks']._serialized_options = b'\210\347\030\002\220\347\030\004'
   _globals['_SMALLPACKS']._serialized_start=85
-  _globals['_SMALLPACKS']._serialized_end=150
-  _globals['_SMALLPACK']._serialized_start=152
-  _globals['_SMALLPACK']._serialized_end=239
-  _globals['_SMALLPACKREPORT']._serialized_start=242
-  _globals['_SMALLPACKREPORT']._serialized_end=433
-  _globals['_TRANSPORTHEADER']._serialized_start=436
-  _globals['_TRANSPORTHEADER']._serialized_end=651
-  _globals['_INFOREFSREQUEST']._serialized_start=653
-  _globals['_INFOREFSREQUEST']._serialized_end=729
-  _globals['_TRANSPORTCHUNK']._serialized_start=731
-  _globals['_TRANSPORTCHUNK']._serialized_end=803
-  _globals['_TRANSPORTRESPONSE']._serialized_start=805
-  _globals['_TRANSPORTRESPONSE']._serialized_end=875
-  _globals['_TRANSPORTSERVICE']._serialized_start=878
-  _globals['_TRANSPORTSERVICE']._serialized_end=1217
+  _globals['_SMALLPACKS']._serialized_end=173
+  _globals['_SMALLPACK']._serialized_start=175
+  _globals['_SMALLPACK']._serialized_end=278
+  _globals['_SMALLPACKREPORT']._serialized_start=281
+  _globals['_SMALLPACKREPORT']._serialized_end=488
+  _globals['_TRANSPORTHEADER']._serialized_start=491
+  _globals['_TRANSPORTHEADER']._serialized_end=706
+  _globals['_INFOREFSREQUEST']._serialized_start=708
+  _globals['_INFOREFSREQUEST']._serialized_end=784
+  _globals['_TRANSPORTCHUNK']._serialized_start=786
+  _globals['_TRANSPORTCHUNK']._serialized_end=858
+  _globals['_TRANSPORTRESPONSE']._serialized_start=860
+  _globals['_TRANSPORTRESPONSE']._serialized_end=930
+  _globals['_TRANSPORTSERVICE']._serialized_start=933
+  _globals['_TRANSPORTSERVICE']._serialized_end=1272
 # @@protoc_insertion_point(module_scope)

@@ -9,25 +9,29 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SmallPacks(_message.Message):
-    __slots__ = ("packs", "together")
+    __slots__ = ("packs", "together", "takes_tickets")
     PACKS_FIELD_NUMBER: _ClassVar[int]
     TOGETHER_FIELD_NUMBER: _ClassVar[int]
+    TAKES_TICKETS_FIELD_NUMBER: _ClassVar[int]
     packs: _containers.RepeatedCompositeFieldContainer[SmallPack]
     together: bool
-    def __init__(self, packs: _Optional[_Iterable[_Union[SmallPack, _Mapping]]] = ..., together: _Optional[bool] = ...) -> None: ...
+    takes_tickets: bool
+    def __init__(self, packs: _Optional[_Iterable[_Union[SmallPack, _Mapping]]] = ..., together: _Optional[bool] = ..., takes_tickets: _Optional[bool] = ...) -> None: ...
 
 class SmallPack(_message.Message):
-    __slots__ = ("header", "data", "request_id")
+    __slots__ = ("header", "data", "request_id", "ticket")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    TICKET_FIELD_NUMBER: _ClassVar[int]
     header: TransportHeader
     data: bytes
     request_id: str
-    def __init__(self, header: _Optional[_Union[TransportHeader, _Mapping]] = ..., data: _Optional[bytes] = ..., request_id: _Optional[str] = ...) -> None: ...
+    ticket: str
+    def __init__(self, header: _Optional[_Union[TransportHeader, _Mapping]] = ..., data: _Optional[bytes] = ..., request_id: _Optional[str] = ..., ticket: _Optional[str] = ...) -> None: ...
 
 class SmallPackReport(_message.Message):
-    __slots__ = ("position", "data", "made", "code", "detail", "error", "following")
+    __slots__ = ("position", "data", "made", "code", "detail", "error", "following", "ticket")
     POSITION_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
     MADE_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +39,7 @@ class SmallPackReport(_message.Message):
     DETAIL_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     FOLLOWING_FIELD_NUMBER: _ClassVar[int]
+    TICKET_FIELD_NUMBER: _ClassVar[int]
     position: _common_pb2.Position
     data: bytes
     made: _common_pb2.Position
@@ -42,7 +47,8 @@ class SmallPackReport(_message.Message):
     detail: str
     error: bytes
     following: _containers.RepeatedCompositeFieldContainer[SmallPackReport]
-    def __init__(self, position: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., data: _Optional[bytes] = ..., made: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., code: _Optional[str] = ..., detail: _Optional[str] = ..., error: _Optional[bytes] = ..., following: _Optional[_Iterable[_Union[SmallPackReport, _Mapping]]] = ...) -> None: ...
+    ticket: str
+    def __init__(self, position: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., data: _Optional[bytes] = ..., made: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., code: _Optional[str] = ..., detail: _Optional[str] = ..., error: _Optional[bytes] = ..., following: _Optional[_Iterable[_Union[SmallPackReport, _Mapping]]] = ..., ticket: _Optional[str] = ...) -> None: ...
 
 class TransportHeader(_message.Message):
     __slots__ = ("repository", "consistency", "protocol_version", "forwarded", "actor", "may_create", "since", "request_key")

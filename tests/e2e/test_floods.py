@@ -16,13 +16,19 @@ def own_cluster(tmp_path_factory):
         yield cluster
 
 
-@pytest.mark.parametrize("repositories", [1, WRITERS], ids=["a branch each", "a repository each"])
-def test_a_flood_is_read_at_every_node_at_once_and_after_all_were_killed(own_cluster, tmp_path, repositories):
-    cluster, slugs = own_cluster, [f"flood{repositories}/{number}" for number in range(repositories)]
+@pytest.mark.parametrize(
+    ("repositories", "is_roaming"),
+    [(1, False), (WRITERS, False), (WRITERS, True)],
+    ids=["a branch each", "a repository each", "to the nodes by turns"],
+)
+def test_a_flood_is_read_at_every_node_at_once_and_after_all_were_killed(
+    own_cluster, tmp_path, repositories, is_roaming
+):
+    cluster, slugs = own_cluster, [f"flood{repositories}{'r' * is_roaming}/{number}" for number in range(repositories)]
     ports = [cluster.http_port(node) for node in cluster.numbers]
     for slug in slugs:
         cluster.meshnode("repo", "create", slug)
-    load = PushLoad(slugs, WRITERS)
+    load = PushLoad(slugs, WRITERS, is_roaming=is_roaming)
     load.begin(ports)
 
     def flood() -> None:

@@ -8,24 +8,20 @@ to another node unchanged.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import replace
 from typing import Final
 
-from meshnode.base.errors import InvalidRequest, MeshError
-from meshnode.base.iterators import closing, once
+from meshnode.base.errors import InvalidRequest
+from meshnode.base.iterators import closing
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.ports import Transport, TransportReply, TransportRequest
-from meshnode.rpc.pipeline.call import Answer, Call, first_message, request_id_of
-from meshnode.telemetry.logs import bound, logger
+from meshnode.rpc.cluster.small_packs import SmallPackLeads
+from meshnode.rpc.pipeline.call import Answer, Call, first_message
 from meshnode.v1 import transport_pb2
 from meshnode.wire.reads import position_message
-from meshnode.wire.status import packed_error, status_of
-from meshnode.wire.transport import CHUNK_BYTES_MAX, REQUEST_ID_KEY, SMALL_PACKS_MAX, request_of, service_of
-
-_LOG: Final = logger("meshnode.rpc")
+from meshnode.wire.transport import CHUNK_BYTES_MAX, request_of, service_of
 
 REPOSITORY_CHARS_MAX: Final = 300
 """How much of a repository's name goes into the log before it is checked."""
@@ -40,6 +36,7 @@ class TransportServicer:
         """`admission` is the node's one set of places for packs; a forwarded pack has its place where it came in."""
         self._transport = transport
         self._admission = admission
+        self._small = SmallPackLeads(transport)
 
     async def info_refs(
         self, requests: AsyncIterator[transport_pb2.InfoRefsRequest], call: Call
@@ -77,39 +74,18 @@ class TransportServicer:
     ) -> AsyncIterator[Answer]:
         """Pushes that another node hands over together. Each is taken, led and reported on by itself."""
         message = await first_message(requests)
-        if not 1 <= len(message.packs) <= SMALL_PACKS_MAX:
-            raise InvalidRequest("too many packs for one call, or none", packs_max=SMALL_PACKS_MAX)
-        call.facts["repository"] = message.packs[0].header.repository[:REPOSITORY_CHARS_MAX]
+        names = {pack.header.repository for pack in message.packs}
+        if len(names) == 1:
+            call.facts["repository"] = min(names)[:REPOSITORY_CHARS_MAX]
         call.facts["packs"] = len(message.packs)
-        reports = await asyncio.gather(*(self._receive_small(pack, call) for pack in message.packs))
-        call.facts["generation"] = max(max(one.made.generation, one.position.generation) for one in reports)
+        reports = await self._small.reports(message, call)
+        if len(names) == 1:
+            call.facts["generation"] = max(max(one.made.generation, one.position.generation) for one in reports)
         if message.together and sum(report.ByteSize() for report in reports) <= CHUNK_BYTES_MAX:
             reports[0].following.extend(reports[1:])
             del reports[1:]
         for report in reports:
             yield report
-
-    async def _receive_small(self, pack: transport_pb2.SmallPack, call: Call) -> transport_pb2.SmallPackReport:
-        report = transport_pb2.SmallPackReport()
-        with bound(request_id=request_id_of({REQUEST_ID_KEY: pack.request_id}, call.request_id)):
-            try:
-                request = request_of(pack.header, caller=call.actor, is_from_node=call.is_from_node)
-                reply = await self._transport.receive_pack(request, once(pack.data))
-                report.position.CopyFrom(position_message(reply.generation, reply.node, reply.repository))
-                async with closing(reply.body) as body:
-                    async for data in body:
-                        report.data += data
-                made = reply.outcome.generation
-                if made is not None:
-                    report.made.CopyFrom(position_message(made, reply.node, reply.repository))
-                _LOG.info("small_push_led", repository=request.name, actor=request.actor, generation=made)
-            except Exception as error:  # noqa: BLE001 - it is this push's alone
-                if not isinstance(error, MeshError):
-                    _LOG.exception("small_push_failed", error)
-                status = status_of(error)
-                report.code, report.detail = status.code.name, status.detail
-                report.error = packed_error(status)
-        return report
 
     def _place(self, request: TransportRequest) -> AbstractAsyncContextManager[None]:
         return nullcontext() if request.is_forwarded else self._admission.place(request.name)

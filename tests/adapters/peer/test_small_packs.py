@@ -13,6 +13,7 @@ from meshnode.base.ids import Generation, RepositoryName
 from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.peer.small_packs import CALLS_MAX, METHOD
 from meshnode.ports import PushOutcome, TransportReply, TransportRequest
+from meshnode.rpc.cluster import small_packs
 from meshnode.v1 import transport_pb2 as pb
 from meshnode.wire.transport import CHUNK_BYTES_MAX
 from tests.adapters.peer.test_remote_transport import REQUEST, remote_of
@@ -26,6 +27,8 @@ class Leader(FakeTransport):
 
     refused: dict[bytes, Exception] = field(default_factory=dict)
     obstacles: dict[bytes, MeshError] = field(default_factory=dict)
+    slow: dict[bytes, asyncio.Event] = field(default_factory=dict)
+    given_up: list[bytes] = field(default_factory=list)
     may_answer: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def receive_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
@@ -44,7 +47,11 @@ class Leader(FakeTransport):
         )
 
     async def _report(self, data: bytes, outcome: PushOutcome) -> AsyncIterator[bytes]:
-        await self.may_answer.wait()
+        try:
+            await self.slow.get(data, self.may_answer).wait()
+        except asyncio.CancelledError:
+            self.given_up.append(data)
+            raise
         if data not in self.obstacles:
             outcome.generation = Generation(43)
         yield b"had " + data
@@ -58,26 +65,26 @@ async def push(remote: GrpcTransport, data: bytes, name: str = "project/repo") -
     return b"".join([piece async for piece in reply.body]), reply.outcome.generation
 
 
+async def until(condition) -> None:
+    async with asyncio.timeout(20):
+        while not condition():  # noqa: ASYNC110 - what is waited for has no event
+            await asyncio.sleep(0.005)
+
+
 async def test_those_that_wait_go_together_and_each_has_its_own_report() -> None:
     leader = Leader()
     async with remote_of(leader) as (remote, site):
-
-        async def until_received(count: int) -> None:
-            async with asyncio.timeout(20):
-                while len(leader.received) < count:  # noqa: ASYNC110 - what is waited for has no event
-                    await asyncio.sleep(0.005)
-
-        pushes = []
+        pushes, sent = [], 1 + CALLS_MAX  # the first had no company yet
         for number in range(10):
             pushes.append(asyncio.ensure_future(push(remote, b"%d" % number)))
-            await until_received(min(number + 1, CALLS_MAX))
+            await until(lambda: len(leader.received) >= min(len(pushes), sent))
         other = asyncio.ensure_future(push(remote, b"elsewhere", "another/one"))
-        await until_received(CALLS_MAX + 1)
-        assert len(leader.received) == CALLS_MAX + 1, "the others wait here"
+        await until(lambda: b"elsewhere" in leader.received)
+        assert len(leader.received) == sent + 1, "the others wait here"
         leader.may_answer.set()
         assert await asyncio.gather(*pushes) == [(b"had %d" % number, 43) for number in range(10)]
         assert await other == (b"had elsewhere", 43)
-        assert len(site.heard_of) <= CALLS_MAX + 2
+        assert len(site.heard_of) <= sent + 2
     assert {request.actor for request in leader.requests} == {"user:ann"}
 
 
@@ -133,3 +140,77 @@ async def test_a_node_that_does_not_answer_leaves_pushes_unknown_and_one_that_is
     with pytest.raises(PeerUnavailable) as gone:
         await push(remote, b"late")
     assert gone.value.fields.get("is_untouched") is not False
+
+
+def to_repositories_of_their_own(remote: GrpcTransport, *sent: bytes) -> list[asyncio.Future]:
+    return [asyncio.ensure_future(push(remote, data, f"own/{data.decode()}")) for data in sent]
+
+
+async def test_pushes_that_are_alone_in_their_repositories_share_a_call() -> None:
+    leader = Leader()
+    leader.may_answer.set()
+    async with remote_of(leader) as (remote, site):
+        found = await asyncio.gather(*to_repositories_of_their_own(remote, b"a", b"b", b"c"))
+        assert found == [(b"had a", 43), (b"had b", 43), (b"had c", 43)]
+        assert len(site.heard_of) == 1
+    assert [request.name for request in leader.requests] == ["own/a", "own/b", "own/c"]
+
+
+@pytest.mark.parametrize("obstacle", [None, Fenced("taken")])
+async def test_a_slow_push_keeps_none_to_another_repository_waiting_and_is_led_once(obstacle) -> None:
+    leader = Leader(slow={b"slow": asyncio.Event()}, obstacles={b"slow": obstacle} if obstacle else {})
+    leader.may_answer.set()
+    async with remote_of(leader) as (remote, _), asyncio.timeout(20):
+        slow, quick = to_repositories_of_their_own(remote, b"slow", b"quick")
+        assert await quick == (b"had quick", 43)
+        assert not slow.done()
+        leader.slow[b"slow"].set()
+        (found,) = await asyncio.gather(slow, return_exceptions=True)
+    assert isinstance(found, Fenced) if obstacle else found == (b"had slow", 43)
+    assert leader.received == [b"slow", b"quick"]
+
+
+@pytest.mark.parametrize("fault", ["the leader is gone", "the ticket is too old"])
+async def test_a_slow_push_whose_report_cannot_be_had_is_unknown_and_never_untouched(fault, monkeypatch) -> None:
+    leader = Leader(slow={b"slow": asyncio.Event()})
+    leader.may_answer.set()
+    if fault == "the ticket is too old":
+        monkeypatch.setattr(small_packs, "CLAIM_MS", 0)
+    async with remote_of(leader) as (remote, _), asyncio.timeout(20):
+        ask = remote._small._ask
+
+        async def ask_or_fail(node, messages):
+            if messages[0].ticket and fault == "the leader is gone":
+                raise PeerUnavailable("node did not answer", is_untouched=True)
+            if messages[0].ticket:
+                await until(lambda: leader.given_up)
+            return await ask(node, messages)
+
+        monkeypatch.setattr(remote._small, "_ask", ask_or_fail)
+        unknown, quick = await asyncio.gather(
+            *to_repositories_of_their_own(remote, b"slow", b"quick"), return_exceptions=True
+        )
+        leader.slow[b"slow"].set()
+    assert quick == (b"had quick", 43)
+    assert isinstance(unknown, OutcomeUnknown)
+    assert unknown.fields.get("is_untouched") is not True
+
+
+async def test_with_too_many_tickets_out_a_slow_push_is_waited_for_in_its_call(monkeypatch) -> None:
+    monkeypatch.setattr(small_packs, "TICKETS_MAX", 0)
+    monkeypatch.setattr(small_packs, "OTHERS_MS", 0)
+    leader = Leader(slow={b"slow": asyncio.Event()})
+    leader.may_answer.set()
+    async with remote_of(leader) as (remote, site):
+        pushes = to_repositories_of_their_own(remote, b"slow", b"quick")
+        await until(lambda: len(leader.received) == 2)
+        leader.slow[b"slow"].set()
+        assert await asyncio.gather(*pushes) == [(b"had slow", 43), (b"had quick", 43)]
+        assert len(site.heard_of) == 1
+
+
+async def test_pushes_end_with_the_call_that_brought_them() -> None:
+    leader = Leader()
+    async with remote_of(leader, stream_ms_max=300) as (remote, _):
+        await asyncio.gather(*to_repositories_of_their_own(remote, b"a", b"b"), return_exceptions=True)
+        await until(lambda: sorted(leader.given_up) == sorted(leader.received))

@@ -110,3 +110,18 @@ def test_writers_that_meet_after_a_pause_wait_for_those_who_were_with_them_befor
 def test_writers_that_have_gone_cost_two_short_waits_and_none_after_a_pause() -> None:
     assert rounds(5, 1, 1, 1) == [(1, 0), (1, PAUSE_MS), (1, PAUSE_MS), (1, 0)]
     assert rounds(5, 1, pause_ms=MET_MS + 1) == [(1, 0), (1, 0)]
+
+
+def test_a_place_has_company_while_somebody_is_there_and_just_after_several_were() -> None:
+    async def run() -> list[bool]:
+        place = Place()
+        found = [place.crowds.has_company("here")]
+        inside = asyncio.create_task(place.crowds.join("here", asyncio.sleep(1)))
+        await asyncio.sleep(0)
+        found.append(place.crowds.has_company("here"))
+        for change in (inside, place.round(3), asyncio.sleep(2 * MET_MS / 1_000)):
+            await change
+            found.append(place.crowds.has_company("here"))
+        return found
+
+    assert run_virtual(run()) == [False, True, False, True, False]
