@@ -23,8 +23,8 @@ from meshnode.base.ids import RoundId
 TURNS: Final = 60
 """A third of those that a write takes on a busy node."""
 GATHER_MS_MAX: Final = 250
-PAUSE_MS: Final = 8
-"""Time between two looks whether more are coming."""
+PAUSE_MS: Final = 20
+"""Time between two looks whether more are coming. With 8 ms, waits end between two bunches of writers, and a flood costs a tenth more."""
 ENOUGH_MIN: Final = 2
 ENOUGH_MAX: Final = 16
 """A wait ends with as many rounds as were under way at once since the last one began, within these: for more there may be no
