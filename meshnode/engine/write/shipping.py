@@ -11,7 +11,7 @@ published, its stream may end after the round did (`let_finish`).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Self
@@ -155,10 +155,11 @@ class Shipment:
         """Queue the round itself, the last message of every stream; a node that has no room for it keeps no other waiting."""
         message = StagePrepare(round_, self._pack)
         for node in self._nodes:
-            # A read replica's may go on after the round, and is counted among the tasks then.
-            is_whole = node not in self._queues and node not in self._read_replicas
-            if is_whole and (vote := self._peers.begin_whole(node, message)) is not None:
-                self._await_vote(node, vote)
+            if node not in self._queues and (vote := self._peers.begin_whole(node, message)) is not None:
+                if node in self._read_replicas:  # it may go on after the round, and is counted among the tasks then
+                    self._await_vote(node, self._supervisor.spawn(f"{LATE_STREAM}-{node}", _ending_of(vote)))
+                else:
+                    self._await_vote(node, vote)
             elif (queue := self._queue_of(node)).full():
                 waiting = self._wait_for_room(node, queue, message)
                 self._finishing.append(self._supervisor.spawn(f"{STREAM}-end-{node}", waiting))
@@ -195,10 +196,7 @@ class Shipment:
         return self._queues[node]
 
     async def _stream(self, node: NodeId) -> Vote | MeshError:
-        try:
-            return await self._peers.prepare(node, self._opening, self._messages(node))
-        except MeshError as error:  # the round tells of it, not the task
-            return error
+        return await _ending_of(self._peers.prepare(node, self._opening, self._messages(node)))
 
     def _await_vote(self, node: NodeId, vote: asyncio.Future[Any]) -> None:
         self._tasks[node] = vote
@@ -231,3 +229,10 @@ class Shipment:
             yield message
             if isinstance(message, StagePrepare):
                 return
+
+
+async def _ending_of(vote: Awaitable[Vote]) -> Vote | MeshError:
+    try:
+        return await vote
+    except MeshError as error:  # the round tells of it, not the task
+        return error

@@ -158,3 +158,23 @@ def test_a_push_ends_at_once_though_it_waits_for_room_at_a_node_that_hangs(end: 
         assert supervisor.count("") == 0
 
     run_virtual(story())
+
+
+def test_a_round_that_nothing_went_ahead_of_needs_no_stream_and_is_taken_back_where_it_is_not_answered() -> None:
+    async def run() -> None:
+        loop, supervisor, told = asyncio.get_running_loop(), Supervisor(), []
+        peers, votes = FakePeers(), {node: loop.create_future() for node in (N2, N3, N4)}
+        peers.begin_whole = lambda node, _stage: votes[node]
+        async with a_shipment(peers, votes, supervisor, [N4]) as shipment:
+            shipment.deliver_votes_to(told.append)
+            shipment.finish(a_round())
+            votes[N2].set_result(Vote(kind=VoteKind.GRANTED, generation=a_round().generation))
+            await asyncio.sleep(1)
+            shipment.let_finish(N4)
+        assert told[0] == VoteGranted(N2)
+        assert (votes[N3].cancelled(), votes[N4].done()) == (True, False)
+        await shipment.end_of(N4, 1_000)
+        await supervisor.close()
+        assert votes[N4].cancelled()
+
+    run_virtual(run())
