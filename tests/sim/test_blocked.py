@@ -5,18 +5,32 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from itertools import combinations
 from typing import cast
 
 import pytest
 
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, Overloaded, ReplicaBehind
 from meshnode.base.ids import NodeId, ObjectId, RefName, RepositoryName
+from meshnode.core.keys import record_key
+from meshnode.core.record import encode_record
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.core.scrub import Verdict
+from meshnode.engine.ground import entry_feed
 from meshnode.engine.replica.settling import WAIT_MAX_MS, WAIT_MIN_MS
 from meshnode.engine.write.git_transport import GitTransport
+from meshnode.engine.write.push_attempts import PAUSE_MS
 from meshnode.git.memory.store import MemoryReplicaStore
-from meshnode.ports import Consistency, ConsistencyLevel, Inspection, RefChange, RemoteTransport, ReplicaState, Trouble
+from meshnode.ports import (
+    Consistency,
+    ConsistencyLevel,
+    Inspection,
+    Put,
+    RefChange,
+    RemoteTransport,
+    ReplicaState,
+    Trouble,
+)
 from tests.sim.memory_cluster import MAIN, MemoryCluster
 from tests.sim.pushes import in_pieces, push_bytes, request
 from tests.sim.test_handed_pushes import Leaders
@@ -285,5 +299,40 @@ def test_a_scrub_finds_what_is_absent_though_nothing_can_be_applied() -> None:
         report = await engine.scrubber.scrub(key)
         assert (report.verdict, report.findings) == (Verdict.DAMAGED, ("objects is missing",))
         assert report.kept
+
+    play(story)
+
+
+@pytest.mark.parametrize(("away_ms", "answer"), [(2_500, "ok"), (60_000, "ng")])
+def test_a_push_outlasts_a_short_want_of_votes_and_is_refused_in_a_long_one(away_ms: int, answer: str) -> None:
+    """It gave up after its third attempt, within a second and a half."""
+
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.set_ref("n1", NAME, B)
+        for one, other in combinations(cluster.nodes, 2):
+            cluster.links.cut_both(one, other)
+        asyncio.get_running_loop().call_later(away_ms / 1_000, cluster.links.mend_all)
+        began_ms = cluster.clock.monotonic_ms()
+        assert f"{answer} {MAIN}" in await push_by(cluster, "n1", B, C)
+        assert cluster.clock.monotonic_ms() - began_ms < 5_000
+
+    play(story)
+
+
+def test_a_replica_that_was_left_out_is_back_for_the_next_attempt_when_another_node_goes(monkeypatch) -> None:
+    """A busy node hears late that it is listed."""
+    monkeypatch.setattr(entry_feed, "GATHER_MS", 60_000)
+
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.set_ref("n1", NAME, B)
+        record = await cluster.wait_until_consistent(NAME)
+        first, listed, gone = (await cluster.engine("n1").router.leaders(NAME))[0]
+        await cluster.clock.sleep(6_000)  # until each has looked at all that it has
+        record = replace(record, inconsistent=frozenset({listed}))
+        await cluster.catalog.transact([], [Put(record_key(record.repository), encode_record(record))])
+        await cluster.crash(gone)
+        began_ms = cluster.clock.monotonic_ms()
+        assert f"ok {MAIN}" in await push_by(cluster, first, B, C)
+        assert cluster.clock.monotonic_ms() - began_ms < 2 * PAUSE_MS
 
     play(story)

@@ -256,7 +256,9 @@ class Participant:
         async with self._replicas.locks.hold(key):
             position = position_of(await self._replicas.load(key))
             await self._replicas.run(key, rules.on_abort(position, round_id), position.generation)
-            await self._replicas.load(key)
+            if await self._replicas.load(key) is not None:
+                # Perhaps for want of this replica's vote: one that was left out of the last round may not have heard so yet.
+                self._replicas.report_behind(key, "may be listed")
 
     # ------------------------------------------------------------ for repair and verify
 

@@ -125,7 +125,7 @@ class PushAttempts:
                 self._note(error)
                 await close(self._reply.body)
                 are_all_asked = attempt >= ATTEMPTS_MAX
-                is_stalled = isinstance(error, ReplicaBehind) and self._unknown is None
+                is_stalled = isinstance(error, _TOO_FEW) or (isinstance(error, ReplicaBehind) and self._unknown is None)
                 is_last = not isinstance(error, AGAIN) or (are_all_asked and not is_stalled)
                 if is_last or not await self._ask_next(error, is_later=are_all_asked or isinstance(error, _TOO_FEW)):
                     if self._unknown is not None:
