@@ -104,13 +104,13 @@ def entries_that_are_never_void() -> None:
 
 def a_joined_pack_that_is_not_logged() -> None:
     """Packs become one that neither the log nor a sync has."""
-    entered = Segments.entered
+    enter = Segments.enter
 
     def unless_joined(self: Segments, key: ReplicaKey, files: list) -> object:
         is_joined = bool(files) and all(one.name.startswith("objects/") for one in files)
-        return entered(self, key, [FileState("refs/", b"")] if is_joined else files)
+        return enter(self, key, [FileState("refs/", b"")] if is_joined else files)
 
-    _put(Segments, entered=unless_joined)
+    _put(Segments, enter=unless_joined)
 
 
 def a_start_that_redoes_nothing() -> None:
