@@ -10,7 +10,7 @@ from typing import cast
 
 import pytest
 
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, Overloaded, ReplicaBehind
+from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, Overloaded, ReadOnly, ReplicaBehind
 from meshnode.base.ids import NodeId, ObjectId, RefName, RepositoryName
 from meshnode.core.keys import record_key
 from meshnode.core.record import encode_record
@@ -19,11 +19,12 @@ from meshnode.core.scrub import Verdict
 from meshnode.engine.ground import entry_feed
 from meshnode.engine.replica.settling import WAIT_MAX_MS, WAIT_MIN_MS
 from meshnode.engine.write.git_transport import GitTransport
-from meshnode.engine.write.push_attempts import PAUSE_MS
+from meshnode.engine.write.push_attempts import PAUSE_MS, WAIT_MS
 from meshnode.git.memory.store import MemoryReplicaStore
 from meshnode.ports import (
     Consistency,
     ConsistencyLevel,
+    GitService,
     Inspection,
     Put,
     RefChange,
@@ -334,5 +335,55 @@ def test_a_replica_that_was_left_out_is_back_for_the_next_attempt_when_another_n
         began_ms = cluster.clock.monotonic_ms()
         assert f"ok {MAIN}" in await push_by(cluster, first, B, C)
         assert cluster.clock.monotonic_ms() - began_ms < 2 * PAUSE_MS
+
+    play(story)
+
+
+async def begin_push_by(cluster: MemoryCluster, node: str, _old: str, _new: str) -> str:
+    """Ask what stock git asks before it pushes."""
+    reply = await cluster.engine(node).transport.info_refs(request(NAME, is_forwarded=False), GitService.RECEIVE_PACK)
+    return b"".join([chunk async for chunk in reply.body]).decode()
+
+
+async def list_as_inconsistent(cluster: MemoryCluster, nodes: list[NodeId]) -> None:
+    record = replace(await cluster.record(NAME), inconsistent=frozenset(nodes))
+    await cluster.catalog.transact([], [Put(record_key(record.repository), encode_record(record))])
+
+
+@pytest.mark.parametrize(
+    ("ask", "listed_after_ms", "answer"),
+    [(begin_push_by, 0, f"{B} {MAIN}"), (push_by, 0, f"ok {MAIN}"), (push_by, PAUSE_MS // 2, f"ok {MAIN}")],
+    ids=["advertisement", "first attempt", "second attempt"],
+)
+def test_a_push_waits_a_moment_where_the_record_has_too_few_replicas(ask, listed_after_ms: int, answer: str) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.set_ref("n1", NAME, B)
+        await cluster.wait_until_consistent(NAME)
+        first, *others = await leaders(cluster)
+        for node in others:
+            await cluster.crash(node)
+        if not listed_after_ms:
+            await list_as_inconsistent(cluster, others)
+        asked = asyncio.create_task(ask(cluster, first, B, C))
+        await cluster.clock.sleep(listed_after_ms)
+        await list_as_inconsistent(cluster, others)
+        await cluster.clock.sleep(3 * PAUSE_MS)
+        await cluster.restart(others[0])
+        assert answer in await asked
+
+    play(story)
+
+
+@pytest.mark.parametrize("ask", [begin_push_by, push_by])
+def test_a_push_is_told_in_the_end_that_the_record_has_too_few_replicas(ask) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        first, *others = await leaders(cluster)
+        for node in others:
+            await cluster.crash(node)
+        await list_as_inconsistent(cluster, others)
+        began_ms = cluster.clock.monotonic_ms()
+        with pytest.raises(ReadOnly, match="too few consistent replicas"):
+            await ask(cluster, first, A, B)
+        assert WAIT_MS <= cluster.clock.monotonic_ms() - began_ms <= WAIT_MS + 2 * PAUSE_MS
 
     play(story)

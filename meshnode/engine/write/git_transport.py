@@ -43,7 +43,7 @@ from meshnode.engine.write.early_applies import EarlyApplies
 from meshnode.engine.write.first_push import FirstPush
 from meshnode.engine.write.lone_writers import LoneWriters
 from meshnode.engine.write.push import PushRun
-from meshnode.engine.write.push_attempts import ELSEWHERE, PushAttempts
+from meshnode.engine.write.push_attempts import ELSEWHERE, PushAttempts, retry_while_read_only
 from meshnode.engine.write.shared_rounds import SharedRounds
 from meshnode.engine.write.slow_leader import KEEP_ALIVE_S, SlowLeader, leave
 from meshnode.engine.write.writer import Writer
@@ -86,6 +86,11 @@ class GitTransport:
 
     async def info_refs(self, request: TransportRequest, service: GitService) -> TransportReply:
         """The advertisement that starts a fetch or a push."""
+        if service is GitService.RECEIVE_PACK and not request.is_forwarded:
+            return await retry_while_read_only(partial(self._advertise, request, service), self.site.clock)
+        return await self._advertise(request, service)
+
+    async def _advertise(self, request: TransportRequest, service: GitService) -> TransportReply:
         if service is GitService.RECEIVE_PACK and request.may_create and not await self._exists(request):
             self.membership.settings().check_new_name(
                 request.name
@@ -157,12 +162,12 @@ class GitTransport:
         if request.may_create:
             request = replace(request, request_key=self.site.entropy.new_id())
         kept = KeptBody(body)
-        sent: AsyncIterator[bytes] = kept
-        if request.is_small:
-            request = replace(request, is_small=self.shared.is_allowed and await kept.complete())
-            sent = kept.again() if request.is_small else kept.going_on()
-        outcome = PushOutcome()
-        reply = await self._lead(request, sent, awaited=outcome)
+        if request.is_small and not (self.shared.is_allowed and await kept.complete()):
+            request = replace(request, is_small=False)
+        outcome, sent = PushOutcome(), kept.again if request.is_small else kept.going_on
+        reply = await retry_while_read_only(
+            lambda: self._lead(request, sent(), awaited=outcome), self.site.clock, may_repeat=kept.can_go_on
+        )
         attempts = PushAttempts(
             request=request,
             body=kept,

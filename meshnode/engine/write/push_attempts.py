@@ -59,6 +59,24 @@ Lead = Callable[[TransportRequest, AsyncIterator[bytes], Sequence[NodeId]], Awai
 """Finds a leader for a push, among the nodes that were asked for it in vain only where there is no other."""
 
 
+async def retry_while_read_only(
+    attempt: Callable[[], Awaitable[TransportReply]],
+    clock: Clock,
+    *,
+    began_ms: int | None = None,
+    may_repeat: Callable[[], bool] = lambda: True,
+) -> TransportReply:
+    """Give the reply of the first attempt that finds enough consistent replicas, within `WAIT_MS` of `began_ms` or of now."""
+    ends_ms = (clock.monotonic_ms() if began_ms is None else began_ms) + WAIT_MS
+    while True:
+        try:
+            return await attempt()
+        except ReadOnly:
+            if clock.monotonic_ms() >= ends_ms or not may_repeat():
+                raise
+        await clock.sleep(PAUSE_MS)
+
+
 class PushAttempts:
     """The answer's bytes. Not a generator: closing it must end the push even where nobody began to read."""
 
@@ -164,7 +182,9 @@ class PushAttempts:
         if self._first is not None:
             request = replace(request, since=self._first.generation, since_repository=self._first.repository)
         try:
-            self._reply = await self._lead(request, self._body.again(), self._asked)
+            self._reply = await retry_while_read_only(
+                lambda: self._lead(request, self._body.again(), self._asked), self._clock, began_ms=self._began_ms
+            )
         except MeshError as refusal:
             if self._unknown is not None:
                 self._unknown.fields["refused"] = refusal.message
