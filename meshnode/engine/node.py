@@ -92,6 +92,7 @@ from meshnode.engine.write.api_writes import ApiWrites
 from meshnode.engine.write.expiry import Expiry
 from meshnode.engine.write.git_transport import GitTransport
 from meshnode.engine.write.imports import ApiImports
+from meshnode.engine.write.lone_writers import LoneWriters
 from meshnode.engine.write.mirrors import Mirrors
 from meshnode.engine.write.rounds import RoundDriver
 from meshnode.engine.write.shared_rounds import SharedRounds
@@ -180,7 +181,7 @@ class NodeEngine:
         self.own = own
         self.world = world
         self._limits = limits
-        rebalance = rebalance or RebalanceSettings()
+        rebalance, lone = rebalance or RebalanceSettings(), LoneWriters()
         self.supervisor = Supervisor()
         self.site = Site(
             own=own,
@@ -222,7 +223,13 @@ class NodeEngine:
             note_new=self._on_new,
         )
         self.age = CatalogAge(site=self.site, disk=world.disk, records=self.records, on_older=world.on_refused)
-        self.participant = Participant(own=own, replicas=self.replicas, on_damaged=self._on_damaged, meter=world.meter)
+        self.participant = Participant(
+            own=own,
+            replicas=self.replicas,
+            on_damaged=self._on_damaged,
+            on_foreign=lone.note_foreign,
+            meter=world.meter,
+        )
         self._pace = FillPace(self.site, self.membership, self.records, self.activity, rebalance)
         self.repairer = Repairer(
             site=self.site,
@@ -382,6 +389,7 @@ class NodeEngine:
             writer=self.writer,
             writes=self.writes,
             shared=self.shared,
+            lone=lone,
             remote=AskedTransport(inner=self.remote, avoidance=self.router.avoidance),
             push_protocol=world.push_protocol,
             fetch_protocol=world.fetch_protocol,

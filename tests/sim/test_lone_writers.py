@@ -1,10 +1,12 @@
-"""Who pushes to a repository alone has the pushes led where they come in; writers at several nodes share one leader."""
+"""Who pushes to a repository alone has the pushes led where they come in; writers that meet share one leader."""
 
 from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
+
+import pytest
 
 from meshnode.config import ReplicationSettings
 from meshnode.engine.write.early_applies import PAUSE_MS
@@ -33,15 +35,44 @@ async def nodes(cluster: MemoryCluster) -> list[str]:
     return (await cluster.engine("n1").router.leaders(NAME))[0]
 
 
-def test_a_lone_writer_saves_the_hop_until_somebody_else_writes() -> None:
+def test_a_lone_writer_saves_the_hop_until_writes_meet() -> None:
     async def story(cluster: MemoryCluster) -> None:
         usual, own, other = await nodes(cluster)
         assert [await led_by(cluster, own, number) for number in range(1, IN_A_ROW + 3)] == [usual] * IN_A_ROW + [
             own
         ] * 2
         assert await led_by(cluster, other, 10) == usual
-        assert await led_by(cluster, own, 11) == usual
+        assert await led_by(cluster, own, 11) == own
+        await together(cluster, usual, *([(branch(number), "", oid(number))] for number in range(20, 24)))
+        assert await led_by(cluster, own, 12) == usual
         assert (await cluster.wait_until_consistent(NAME)).inconsistent == frozenset()
+
+    play(story)
+
+
+def test_a_lone_writer_behind_a_proxy_saves_the_hop_at_every_node() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        everyone = await nodes(cluster)
+        leaders = [await led_by(cluster, everyone[number % 3], 1 + number) for number in range(3 * IN_A_ROW + 6)]
+        assert leaders == [everyone[0]] * 3 * IN_A_ROW + everyone * 2
+        assert (await cluster.wait_until_consistent(NAME)).inconsistent == frozenset()
+
+    play(story)
+
+
+@pytest.mark.parametrize("writers", [2, 3, 12])
+def test_writers_that_begin_together_where_each_node_leads_are_all_written_and_come_to_one_leader(writers: int) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        everyone = await nodes(cluster)
+        for number in range(3 * IN_A_ROW + 3):
+            await led_by(cluster, everyone[number % 3], 1 + number)
+
+        async def writer(place: int) -> list[str]:
+            return [await led_by(cluster, everyone[place % 3], 100 * place + number) for number in range(10)]
+
+        led = await asyncio.gather(*map(writer, range(1, writers + 1)))
+        assert {leader for one in led for leader in one[4:8]} == {everyone[0]}
+        await cluster.wait_until_consistent(NAME)
 
     play(story)
 

@@ -54,8 +54,16 @@ class Participant:
     """Implements `ports.Replication`."""
 
     def __init__(
-        self, *, own: NodeId, replicas: Replicas, on_damaged: Callable[[ReplicaKey, str], None], meter: Meter
+        self,
+        *,
+        own: NodeId,
+        replicas: Replicas,
+        on_damaged: Callable[[ReplicaKey, str], None],
+        on_foreign: Callable[[Round], None],
+        meter: Meter,
     ) -> None:
+        """`on_foreign` is told of each round that another node wants a vote on."""
+        self._on_foreign = on_foreign
         self._own = own
         self._replicas = replicas
         self._on_damaged = on_damaged
@@ -143,6 +151,8 @@ class Participant:
     async def _vote(self, round_: Round) -> Vote:
         note_left_alone()
         key = round_.key
+        if round_.coordinator != self._own:
+            self._on_foreign(round_)
         try:
             await self._make_ready(round_)
             return await self._vote_locked(key, round_)

@@ -218,6 +218,7 @@ class Replicas:
         self.arrivals.note(key)
         self.activity.end_trouble(key, Trouble.BLOCKED)
         if round_.has_pack:
+            self.disk.packs.note_applied(key, round_.round_id)
             self.note_pack(key, False)
         elif round_.kind is WriteKind.UPDATE:
             self._on_edits(key)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -41,7 +41,7 @@ from meshnode.engine.write.begun_answer import begun
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.early_applies import EarlyApplies
 from meshnode.engine.write.first_push import FirstPush
-from meshnode.engine.write.lone_writers import LoneWriters
+from meshnode.engine.write.lone_writers import IN_A_ROW, LoneWriters
 from meshnode.engine.write.push import PushRun
 from meshnode.engine.write.push_attempts import ELSEWHERE, PushAttempts, retry_while_read_only
 from meshnode.engine.write.shared_rounds import SharedRounds
@@ -79,7 +79,7 @@ class GitTransport:
     push_protocol: PushProtocol
     fetch_protocol: FetchProtocol
     readers: Readers
-    _lone: LoneWriters = field(default_factory=LoneWriters, init=False)
+    lone: LoneWriters
 
     def __post_init__(self) -> None:
         self._early = EarlyApplies(self.writer.replicas, self.site.clock)
@@ -226,7 +226,11 @@ class GitTransport:
         """
         if known is None:
             return request.is_long and self.router.is_everywhere()
-        return self._lone.enter(known, outcome) and request.is_small and self.router.is_own_likely(request.name)
+        in_a_row = self.lone.enter(known, outcome)
+        if not in_a_row or not request.is_small:
+            return False
+        self.writer.replicas.disk.packs.expect_pushes(known.key)
+        return in_a_row >= IN_A_ROW and self.router.is_own_likely(request.name)
 
     async def _hand_over(
         self, node: NodeId, request: TransportRequest, data: bytes, known: Record | None

@@ -1,36 +1,56 @@
-"""Tells when all writes of a repository come through this node, one after the other: it leads them itself then, and saves the hop.
+"""Tells when the writes of a repository come one after the other: the node that has the client leads them itself then, and saves the hop.
 
-    a small push comes --> is the record's last round the last push that came here, and nobody else's with it?
+    a small push comes --> did the last one through this node meet no other write, and was the record's last round one write?
                            yes, the third time in a row: led here          no: by the repository's usual leader, and counted anew
 
-So writes that come through several nodes, or together, queue in one place. A wrong guess costs one of two rounds a second try.
+So writes that come together queue in one place. A wrong guess costs one of two rounds a second try; the node whose round won has met
+the other one as a voter.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from meshnode.base.ids import RepositoryId
+from meshnode.base.ids import Generation, RepositoryId
 from meshnode.base.lru import LruCache
+from meshnode.base.structs import struct
 from meshnode.core.record import Record
-from meshnode.core.round import may_be_shared
+from meshnode.core.round import Round, may_be_shared
 from meshnode.ports import PushOutcome
 
 IN_A_ROW: Final = 3
 REPOSITORIES_MAX: Final = 10_000
 
 
+@struct()
+class _Push:
+    """The last one through this node."""
+
+    outcome: PushOutcome
+    """What became of it, or will."""
+    found: Generation
+    """Where the repository stood when it came."""
+    in_a_row: int
+    """How many before it met nobody."""
+
+
 class LoneWriters:
     """The last push through this node to each repository."""
 
     def __init__(self) -> None:
-        self._last: LruCache[RepositoryId, tuple[PushOutcome, int]] = LruCache(REPOSITORIES_MAX)
-        """What became of it, or will, and how many before it followed each other."""
+        self._last: LruCache[RepositoryId, _Push] = LruCache(REPOSITORIES_MAX)
 
-    def enter(self, record: Record, outcome: PushOutcome) -> bool:
-        """Note a push that comes now, whose `outcome` is filled in at its end; whether to lead it here."""
-        last, in_a_row = self._last.get(record.repository) or (outcome, 0)
+    def enter(self, record: Record, outcome: PushOutcome) -> int:
+        """Note a push that comes now, whose `outcome` is filled in at its end; how many before it, in a row, met nobody."""
+        last, in_a_row = self._last.get(record.repository), 0
         is_single = record.round_id is not None and not may_be_shared(record.round_id)
-        in_a_row = in_a_row + 1 if last.generation == record.generation and is_single else 0
-        self._last.put(record.repository, (outcome, in_a_row))
-        return in_a_row >= IN_A_ROW
+        if last is not None and last.outcome.generation == last.found + 1 and is_single:
+            in_a_row = last.in_a_row + 1
+        self._last.put(record.repository, _Push(outcome, record.generation, in_a_row))
+        return in_a_row
+
+    def note_foreign(self, round_: Round) -> None:
+        """Note a round that another node leads."""
+        last = self._last.peek(round_.repository)
+        if last is not None and last.in_a_row >= IN_A_ROW and round_.base_generation <= last.found:
+            self._last.drop(round_.repository)

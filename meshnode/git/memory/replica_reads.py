@@ -219,6 +219,12 @@ class MemoryPackStore:
     def note_written(self, key: ReplicaKey, pushes: Sequence[SmallPush]) -> None:
         """Nothing: all is in memory."""
 
+    def expect_pushes(self, key: ReplicaKey) -> None:
+        """Nothing: all is in memory."""
+
+    def note_applied(self, key: ReplicaKey, round_id: RoundId) -> None:
+        """Nothing: all is in memory."""
+
     async def pack_objects(
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]
     ) -> AsyncIterator[bytes]:

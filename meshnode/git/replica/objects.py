@@ -18,6 +18,7 @@ from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk
 from meshnode.git.process.failure import has_unread
 from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.connectivity import REFERENCES_MIN, Connectivity
+from meshnode.git.replica.foreign_links import ForeignLinks
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS, GitIngest, index_arguments
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.pack_limits import limits_for, memory_environment, memory_setting
@@ -51,6 +52,7 @@ class GitPackStore:
         self._small: dict[tuple[ReplicaKey, RoundId], GitSmallPush] = {}
         self._joined: WholePack | None = None
         """What `join` has just made: its checksums need no check."""
+        self._foreign = ForeignLinks()
         index_arguments(push)
 
     async def open_ingest(
@@ -100,6 +102,7 @@ class GitPackStore:
             self._joined = None
         else:
             await in_background(len(pack.data) // _BYTES_PER_ITEM, check_whole, pack, object_format)
+            self._foreign.offer(key, round_id, pack)
         self._replicas.hold_pack(key, round_id, pack)
 
     async def read_small(
@@ -145,6 +148,15 @@ class GitPackStore:
         """Keep commits and trees of small pushes that are published, as if they had been read."""
         if self._objects is not None:
             self._objects.keep(key, [raw for push in pushes if isinstance(push, GitSmallPush) for raw in push.links()])
+
+    def expect_pushes(self, key: ReplicaKey) -> None:
+        """Keep commits and trees of the next rounds that others lead as well."""
+        self._foreign.expect_pushes(key)
+
+    def note_applied(self, key: ReplicaKey, round_id: RoundId) -> None:
+        """Keep those of a round now, where that is wanted."""
+        if self._objects is not None and (links := self._foreign.take(key, round_id)):
+            self._objects.keep(key, links)
 
     async def pack_objects(
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]

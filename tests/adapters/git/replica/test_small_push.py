@@ -9,10 +9,14 @@ from pathlib import Path
 import pytest
 
 from meshnode.base.ids import HEAD, ObjectId, RefName, RoundId, symbolic
-from meshnode.core.round import WriteKind
+from meshnode.core.round import Round, WriteKind
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
+from meshnode.git.replica.foreign_links import ROUNDS
+from meshnode.git.replica.pack_parser import format_entry
+from meshnode.git.replica.pack_writer import write_pack
+from meshnode.git.replica.packs import KINDS
 from meshnode.git.replica.store import open_stores
 from meshnode.git.replica.stores import Stores
 from meshnode.ports import SmallPush
@@ -31,8 +35,9 @@ FIRST = make_commit(None, "first", ROOT)
 class Replica:
     """A replica with one commit, whose tree has a directory and a .gitmodules."""
 
-    def __init__(self, stores: Stores) -> None:
+    def __init__(self, stores: Stores, objects: ObjectPool) -> None:
         self.stores = stores
+        self.objects = objects
         self.writes = Writes()
 
     async def write(self, kind: WriteKind, changes: dict, objects: Sequence[GitObject]) -> None:
@@ -56,7 +61,7 @@ class Replica:
 async def replica(tmp_path: Path) -> AsyncIterator[Replica]:
     commands = GitCommands()
     objects = ObjectPool(commands, Layout(tmp_path))
-    made = Replica(open_stores(tmp_path, commands, objects=objects))
+    made = Replica(open_stores(tmp_path, commands, objects=objects), objects)
     tip = ObjectId(FIRST.oid)
     brought = [FIRST, ROOT, FILES["d"], make_file(b"a"), make_file(b"b"), MODULES]
     await made.write(WriteKind.CREATE, {HEAD: symbolic(MAIN), MAIN: tip}, brought)
@@ -154,3 +159,31 @@ async def test_a_replica_that_is_made_of_a_first_push_in_memory_is_whole_for_git
     await stores.store.apply(round_)
     assert await stores.reader.fsck(KEY) == []
     assert git("show", "HEAD:a", path=Layout(tmp_path).repository(KEY)) == b"a"
+
+
+async def vote_on_foreign(replica: Replica, parent: GitObject, text: bytes) -> tuple[Round, GitObject, GitObject]:
+    """A round that another node leads, with its commit and tree."""
+    new = make_file(text)
+    root = make_tree({**FILES, "a": new})
+    tip = make_commit(parent.oid, "foreign", root)
+    round_ = replica.writes.update({MAIN: tip.oid}, has_pack=True)
+    pack = write_pack({one.oid: format_entry(KINDS[one.kind], one.body) for one in (tip, root, new)}, "sha1")
+    await replica.stores.packs.take_whole(KEY, round_.round_id, "sha1", pack)
+    await replica.stores.store.prepare(round_)
+    return round_, tip, root
+
+
+async def test_trees_of_rounds_that_others_lead_are_in_memory_for_a_while_after_a_push(replica: Replica) -> None:
+    tip, kept = FIRST, []
+    for number in range(ROUNDS + 2):
+        if number == 1:
+            replica.stores.packs.expect_pushes(KEY)
+        round_, tip, root = await vote_on_foreign(replica, tip, b"%d" % number)
+        assert replica.objects.memory(KEY)(tip.oid) is None, "not before it is published"
+        await replica.stores.store.apply(replica.writes.publish(round_))
+        replica.stores.packs.note_applied(KEY, round_.round_id)
+        found = [replica.objects.memory(KEY)(one.oid) for one in (tip, root)]
+        kept.append(
+            [raw and (raw.info.kind.value, raw.data) for raw in found] == [("commit", tip.body), ("tree", root.body)]
+        )
+    assert kept == [False, *[True] * ROUNDS, False]
