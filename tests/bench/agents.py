@@ -26,6 +26,7 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=1, pushes=40, aim="at most 1.0x, then 0.7x")
     _compare(bench, writers=32, pushes=12, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=60, rounds=2, aim="at most 0.2x, then 0.1x")
+    _compare(bench, writers=32, pushes=30, is_thin=True, rounds=2, aim="told")
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=6, has_own=True, aim="at most 0.5x, then 0.25x")
     _compare(bench, writers=32, pushes=60, has_own=True, rounds=2, aim="at most 0.5x, then 0.25x")
@@ -93,6 +94,7 @@ def _compare(
     aim: str,
     has_own: bool = False,
     is_roaming: bool = False,
+    is_thin: bool = False,
     rounds: int = 4,
 ) -> None:
     """Seconds a push, with all writers at work."""
@@ -101,6 +103,7 @@ def _compare(
         "http-backend": [bench.baseline.port],
     }
     where = f"a {'repository' if has_own else 'branch'} each, {pushes} in a row{', to the nodes by turns' * is_roaming}"
+    where += ", edits as deltas" * is_thin
     slugs = [
         f"agents/{writers}-{pushes}{'-own' * has_own}{'-roaming' * is_roaming}/{number}"
         for number in range(writers if has_own else 1)
@@ -109,7 +112,7 @@ def _compare(
         bench.cluster.meshnode("repo", "create", slug)
         bench.baseline.create(slug)
         git("config", "http.receivepack", "true", cwd=bench.baseline.path(slug))
-    loads = {way: PushLoad(slugs, writers, is_roaming=is_roaming) for way in ports}
+    loads = {way: PushLoad(slugs, writers, is_roaming=is_roaming, is_thin=is_thin) for way in ports}
     for way, load in loads.items():
         load.begin(ports[way])
     pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]

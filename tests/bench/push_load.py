@@ -13,10 +13,11 @@ from random import Random
 from typing import Final
 
 from tests.bench.closed_loop import post, send_all
-from tests.chaos.packs import GitObject, make_commit, make_file, make_pack, make_tree
+from tests.chaos.packs import Delta, GitObject, make_commit, make_file, make_pack, make_tree
 from tests.e2e.raw import ZERO, pkt
 
 FILE_BYTES: Final = 2_000
+LINE_BYTES: Final = 60
 DIRECTORIES: Final = 10
 FILES: Final = 10
 CHANGED_MAX: Final = 10
@@ -32,31 +33,40 @@ class _Writer:
     chance: Random
     files: dict[str, dict[str, GitObject]]
     tip: str
+    is_thin: bool
     requests: list[bytes] = field(default_factory=list)
 
     def prepare(self, pushes: int) -> None:
         """Commit one after the other, each with a few files changed."""
         for _ in range(pushes):
-            changed: dict[str, GitObject] = {}
-            touched = set()
+            before = self._objects()
             for _ in range(self.chance.randint(1, CHANGED_MAX)):
-                directory, name = self.chance.choice(list(self.files)), f"f{self.chance.randrange(FILES)}"
-                self.files[directory][name] = _file(self.chance)
-                changed[f"{directory}/{name}"] = self.files[directory][name]
-                touched.add(directory)
-            trees = {directory: make_tree(self.files[directory]) for directory in self.files}
-            root = make_tree(trees)
-            commit = make_commit(self.tip, f"{self.branch} {self.chance.random()}", root)
-            objects = [*changed.values(), *(trees[directory] for directory in touched), root, commit]
-            self.requests.append(_request(self.path, self.branch, self.tip, commit.oid, objects))
+                inside, name = self.chance.choice(list(self.files.values())), f"f{self.chance.randrange(FILES)}"
+                inside[name] = _edited(inside[name], self.chance) if self.is_thin else _file(self.chance)
+            after = self._objects()
+            commit = make_commit(self.tip, f"{self.branch} {self.chance.random()}", after[""])
+            changed = [
+                Delta(before[path], one) if self.is_thin else one for path, one in after.items() if one != before[path]
+            ]
+            self.requests.append(_request(self.path, self.branch, self.tip, commit.oid, [*changed, commit]))
             self.tip = commit.oid
+
+    def _objects(self) -> dict[str, GitObject]:
+        """Files, directories and the root, by path."""
+        trees = {directory: make_tree(inside) for directory, inside in self.files.items()}
+        files = {f"{directory}/{name}": one for directory, inside in self.files.items() for name, one in inside.items()}
+        return {**files, **trees, "": make_tree(trees)}
 
 
 class PushLoad:
     """The writers of one server."""
 
-    def __init__(self, slugs: Sequence[str], writers: int, *, is_roaming: bool = False) -> None:
-        """The writers are spread evenly over the repositories. Each keeps to one node, unless it `is_roaming`, as behind a proxy."""
+    def __init__(self, slugs: Sequence[str], writers: int, *, is_roaming: bool = False, is_thin: bool = False) -> None:
+        """The writers are spread evenly over the repositories. Each keeps to one node, unless it `is_roaming`, as behind a proxy.
+
+        `is_thin`: they edit a line of each file and send deltas, as stock git does; else they write files anew.
+        """
+        self._is_thin = is_thin
         self._is_roaming = is_roaming
         self._slugs = slugs
         self._writers: list[_Writer] = []
@@ -89,7 +99,7 @@ class PushLoad:
         for number in range(self._count):
             slug = self._slugs[number % len(self._slugs)]
             own = {directory: dict(inside) for directory, inside in files.items()}
-            self._writers.append(_Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid))
+            self._writers.append(_Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid, self._is_thin))
 
     def prepare(self, pushes: int) -> None:
         """Have every writer make its next requests."""
@@ -130,7 +140,7 @@ class PushLoad:
             self.failures.append(RuntimeError(f"a push was refused: {answer[:300]!r}"))
 
 
-def _request(slug: str, branch: str, old: str, new: str, objects: Sequence[GitObject]) -> bytes:
+def _request(slug: str, branch: str, old: str, new: str, objects: Sequence[GitObject | Delta]) -> bytes:
     body = pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000" + make_pack(objects)
     return post(f"/{slug}.git/git-receive-pack", TYPE, body)
 
@@ -139,3 +149,10 @@ def _file(chance: Random) -> GitObject:
     """Text that deflates to about a half."""
     words = (f"{chance.getrandbits(20):05x}" for _ in range(FILE_BYTES // 6))
     return make_file(" ".join(words).encode())
+
+
+def _edited(file: GitObject, chance: Random) -> GitObject:
+    start = chance.randrange(len(file.body) - LINE_BYTES)
+    return make_file(
+        file.body[:start] + chance.randbytes(LINE_BYTES // 2).hex().encode() + file.body[start + LINE_BYTES :]
+    )

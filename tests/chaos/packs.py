@@ -11,6 +11,7 @@ import struct
 import zlib
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Final
 
@@ -20,6 +21,8 @@ from tests.e2e.raw import ZERO, pkt
 _COMMIT: Final = 1
 _TREE: Final = 2
 _BLOB: Final = 3
+_REF_DELTA: Final = 7
+_INSERT_BYTES_MAX: Final = 127
 _KINDS: Final = {_COMMIT: b"commit", _TREE: b"tree", _BLOB: b"blob"}
 _CAPABILITIES: Final = "report-status side-band-64k delete-refs push-options object-format=sha1"
 
@@ -31,7 +34,7 @@ class GitObject:
     kind: int
     body: bytes
 
-    @property
+    @cached_property
     def oid(self) -> str:
         """Its name."""
         return hashlib.sha1(self._whole()).hexdigest()
@@ -41,22 +44,51 @@ class GitObject:
 
     def packed(self) -> bytes:
         """As an entry of a pack."""
-        size = len(self.body)
-        first = self.kind << 4 | size & 15
-        size >>= 4
-        head = bytearray()
-        while size:
-            head.append(first | 0x80)
-            first = size & 0x7F
-            size >>= 7
-        head.append(first)
-        return bytes(head) + zlib.compress(self.body, 1)
+        return _entry(self.kind, self.body)
 
     def write_loose(self, repository: Path) -> None:
         """Put it into a bare repository."""
         path = repository / "objects" / self.oid[:2] / self.oid[2:]
         path.parent.mkdir(exist_ok=True)
         path.write_bytes(zlib.compress(self._whole(), 1))
+
+
+@dataclass(frozen=True)
+class Delta:
+    """An object as its difference to one that a thin pack leaves out: what lies between their common beginning and end."""
+
+    base: GitObject
+    target: GitObject
+
+    def packed(self) -> bytes:
+        """As an entry of a pack; of objects below 64 KiB."""
+        old, new = self.base.body, self.target.body
+        head = _common(old, new)
+        tail = _common(old[head:][::-1], new[head:][::-1])
+        between = new[head : len(new) - tail]
+        pieces = [between[at : at + _INSERT_BYTES_MAX] for at in range(0, len(between), _INSERT_BYTES_MAX)]
+        steps = [_copy(0, head), *(bytes([len(piece)]) + piece for piece in pieces), _copy(len(old) - tail, tail)]
+        return _entry(_REF_DELTA, _length(len(old)) + _length(len(new)) + b"".join(steps), bytes.fromhex(self.base.oid))
+
+
+def _common(one: bytes, other: bytes) -> int:
+    """How many bytes both begin with."""
+    length = min(len(one), len(other))
+    return length - ((int.from_bytes(one[:length]) ^ int.from_bytes(other[:length])).bit_length() + 7) // 8
+
+
+def _entry(kind: int, data: bytes, base: bytes = b"") -> bytes:
+    size = len(data)
+    head = bytes([kind << 4 | size & 15 | (0x80 if size >> 4 else 0)]) + (_length(size >> 4) if size >> 4 else b"")
+    return head + base + zlib.compress(data, 1)
+
+
+def _length(size: int) -> bytes:
+    return bytes([size & 0x7F | 0x80]) + _length(size >> 7) if size >> 7 else bytes([size])
+
+
+def _copy(start: int, length: int) -> bytes:
+    return struct.pack("<BHH", 0xB3, start, length) if length else b""
 
 
 EMPTY_TREE: Final = GitObject(_TREE, b"")
@@ -86,8 +118,8 @@ def make_commit(parent: str | None, message: str, tree: GitObject = EMPTY_TREE) 
     return GitObject(_COMMIT, "\n".join(lines).encode())
 
 
-def make_pack(objects: Sequence[GitObject]) -> bytes:
-    """A pack of whole objects."""
+def make_pack(objects: Sequence[GitObject | Delta]) -> bytes:
+    """A pack; thin where it has deltas."""
     data = b"PACK" + struct.pack(">II", 2, len(objects)) + b"".join(one.packed() for one in objects)
     return data + hashlib.sha1(data).digest()
 

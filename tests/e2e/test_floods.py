@@ -17,18 +17,27 @@ def own_cluster(tmp_path_factory):
 
 
 @pytest.mark.parametrize(
-    ("repositories", "is_roaming"),
-    [(1, False), (WRITERS, False), (WRITERS, True)],
-    ids=["a branch each", "a repository each", "to the nodes by turns"],
+    ("repositories", "is_roaming", "is_thin"),
+    [(1, False, False), (WRITERS, False, False), (WRITERS, True, False), (WRITERS, True, True), (2, True, True)],
+    ids=[
+        "a branch each",
+        "a repository each",
+        "to the nodes by turns",
+        "the same as deltas",
+        "deltas of writers that meet",
+    ],
 )
 def test_a_flood_is_read_at_every_node_at_once_and_after_all_were_killed(
-    own_cluster, tmp_path, repositories, is_roaming
+    own_cluster, tmp_path, repositories, is_roaming, is_thin
 ):
-    cluster, slugs = own_cluster, [f"flood{repositories}{'r' * is_roaming}/{number}" for number in range(repositories)]
+    cluster, slugs = (
+        own_cluster,
+        [f"flood{repositories}{'r' * is_roaming}{'t' * is_thin}/{number}" for number in range(repositories)],
+    )
     ports = [cluster.http_port(node) for node in cluster.numbers]
     for slug in slugs:
         cluster.meshnode("repo", "create", slug)
-    load = PushLoad(slugs, WRITERS, is_roaming=is_roaming)
+    load = PushLoad(slugs, WRITERS, is_roaming=is_roaming, is_thin=is_thin)
     load.begin(ports)
 
     def flood() -> None:
