@@ -30,8 +30,9 @@ from meshnode.git.process.object_cache import Birth, ObjectCache, Source, birth_
 from meshnode.git.process.queries import CHUNK_BYTES, PLAIN
 from meshnode.ports import NOTHING_AHEAD, Ahead, BegunLookUp, ObjectInfo, RawObject
 
-IDLE_MAX: Final = 16
-"""Idle processes a node keeps; each maps the packs it read and holds a few MB of its own."""
+IDLE_MAX: Final = 48
+"""Idle processes a node keeps; each maps the packs it read and holds a few MB of its own. With more repositories at work than
+these, a push that edits an old file starts one."""
 LIFETIME_MS: Final = 600_000
 STREAM_MS: Final = 3_600_000
 """Longest time for one long content: whoever takes it may have a slow line."""

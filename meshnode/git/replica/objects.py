@@ -18,7 +18,7 @@ from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk
 from meshnode.git.process.failure import has_unread
 from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.connectivity import REFERENCES_MIN, Connectivity
-from meshnode.git.replica.foreign_links import ForeignLinks
+from meshnode.git.replica.foreign_bases import ForeignBases
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS, GitIngest, index_arguments
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.pack_limits import limits_for, memory_environment, memory_setting
@@ -52,7 +52,7 @@ class GitPackStore:
         self._small: dict[tuple[ReplicaKey, RoundId], GitSmallPush] = {}
         self._joined: WholePack | None = None
         """What `join` has just made: its checksums need no check."""
-        self._foreign = ForeignLinks()
+        self._foreign = ForeignBases()
         index_arguments(push)
 
     async def open_ingest(
@@ -127,6 +127,8 @@ class GitPackStore:
         push = await GitSmallPush.read(around, data, state.object_format, tips, commits, catch_up=catch_up)
         if push is not None:
             self._small[key, round_id] = push
+            if push.edited:
+                self._foreign.expect_deltas(key)
         return push
 
     async def read_first(
@@ -145,18 +147,20 @@ class GitPackStore:
         return self._joined
 
     def note_written(self, key: ReplicaKey, pushes: Sequence[SmallPush]) -> None:
-        """Keep commits and trees of small pushes that are published, as if they had been read."""
+        """Keep what the next pushes stand on, of small ones that are published, as if it had been read."""
         if self._objects is not None:
-            self._objects.keep(key, [raw for push in pushes if isinstance(push, GitSmallPush) for raw in push.links()])
+            self._objects.keep(
+                key, [raw for push in pushes if isinstance(push, GitSmallPush) for raw in push.next_bases()]
+            )
 
     def expect_pushes(self, key: ReplicaKey) -> None:
-        """Keep commits and trees of the next rounds that others lead as well."""
+        """Keep the same of the next rounds that others lead."""
         self._foreign.expect_pushes(key)
 
     def note_applied(self, key: ReplicaKey, round_id: RoundId) -> None:
         """Keep those of a round now, where that is wanted."""
-        if self._objects is not None and (links := self._foreign.take(key, round_id)):
-            self._objects.keep(key, links)
+        if self._objects is not None and (bases := self._foreign.take(key, round_id)):
+            self._objects.keep(key, bases)
 
     async def pack_objects(
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]

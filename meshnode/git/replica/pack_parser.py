@@ -35,6 +35,8 @@ _HEADER: Final = Struct(">4sII")
 _VERSION: Final = 2
 _ENTRY_BYTES_MIN: Final = 9
 """One byte of header, eight of an empty deflated stream."""
+_STORED_BYTES_MAX: Final = 512
+"""Longest tree that is not deflated: it is mostly ids, and zlib's tables take as long as a file of a kilobyte."""
 _HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
 _CODES: Final = {kind: code for code, kind in KINDS.items()}
 
@@ -72,6 +74,8 @@ class SmallPack:
         self._room = CONTENT_BYTES_MAX
         self._delta_room = DELTA_BYTES_MAX
         self.objects: dict[ObjectId, WholeObject] = {}
+        self.edited: set[ObjectId] = set()
+        """Those of `objects` that came as deltas."""
 
     @classmethod
     def parse(cls, data: bytes, object_format: str) -> SmallPack | None:
@@ -198,6 +202,7 @@ class SmallPack:
                 content = apply_delta(base, delta.content, bytes_max=self._room)
                 self._room -= len(content)
                 self._keep(start, kind, content, format_entry(kind, content))
+                self.edited.add(self._whole[start])
                 del self._deltas[start]
                 waiting = True
 
@@ -232,6 +237,7 @@ def object_id(object_format: str, kind: str, content: bytes) -> ObjectId:
 def format_entry(kind: str, content: bytes) -> bytes:
     """An object as a pack holds it, whole."""
     size = len(content)
+    level = 0 if kind == "tree" and size <= _STORED_BYTES_MAX else 1
     byte = _CODES[kind] << 4 | size & 15
     size >>= 4
     header = bytearray()
@@ -240,7 +246,7 @@ def format_entry(kind: str, content: bytes) -> bytes:
         byte = size & 0x7F
         size >>= 7
     header.append(byte)
-    return bytes(header) + zlib.compress(content, 1)
+    return bytes(header) + zlib.compress(content, level)
 
 
 def checksum_of(object_format: str, data: bytes) -> bytes:

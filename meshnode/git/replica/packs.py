@@ -14,7 +14,7 @@ import zlib
 from array import array
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import contextmanager
 from functools import partial
 from itertools import chain, pairwise
@@ -122,17 +122,17 @@ class PackFile:
             return None
         return dict(zip(names, zip(checksums, entries, strict=True), strict=True))
 
-    def whole_links(self, *, bytes_max: int) -> list[tuple[ObjectId, str, bytes]]:
-        """Id, kind and content of the commits and trees of a small pack that are no deltas. Raises Corrupt; TooLarge: together."""
-        length, count, links = self._hash_bytes, self.count, []
+    def whole_objects(self, kinds: Container[str], *, bytes_max: int) -> list[tuple[ObjectId, str, bytes]]:
+        """Id, kind and content of the objects of some kinds in a small pack, but for deltas. Raises Corrupt; TooLarge: together."""
+        length, count, found = self._hash_bytes, self.count, []
         names = struct.unpack_from(f"{length}s" * count, self._index, _NAMES)
         starts = struct.unpack_from(f">{count}I", self._index, _NAMES + count * (length + 4))
         for name, start in zip(names, starts, strict=True):
-            if (kind := KINDS.get(self._pack[start] >> 4 & 7)) in {"commit", "tree"}:
+            if (kind := KINDS.get(self._pack[start] >> 4 & 7, "")) in kinds:
                 content = self._inflate(self._entry(start), bytes_max)
                 bytes_max -= len(content)
-                links.append((ObjectId(name.hex()), kind, content))
-        return links
+                found.append((ObjectId(name.hex()), kind, content))
+        return found
 
     def largest_among(self, offsets: array[int], *, stored_bytes_min: int) -> int:
         """The largest inflated size of the entries that take so much of the pack; `offsets` are all, in order."""

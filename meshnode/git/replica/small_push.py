@@ -88,6 +88,7 @@ class GitSmallPush:
         self._around = around
         self._tips = tips
         self._brought = brought
+        self.edited: Final[Collection[ObjectId]] = pack.edited
         self._footing: frozenset[str] = frozenset()
         self.pack_id: Final = pack.pack_id
         self.size_bytes: Final = size_bytes
@@ -137,12 +138,12 @@ class GitSmallPush:
                 waiting += self._parents(oid)
         return seen
 
-    def links(self) -> list[RawObject]:
-        """The objects that lead to others: commits and trees."""
+    def next_bases(self) -> list[RawObject]:
+        """What the next push is likely to stand on: commits and trees, and files that were edited."""
         return [
             RawObject(ObjectInfo(oid, _KINDS[one.kind], len(one.content)), one.content)
             for oid, one in self.objects.items()
-            if one.kind != "blob"
+            if one.kind != "blob" or oid in self.edited
         ]
 
     def _parents(self, oid: ObjectId) -> list[ObjectId]:

@@ -13,7 +13,7 @@ from meshnode.core.round import Round, WriteKind
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
-from meshnode.git.replica.foreign_links import ROUNDS
+from meshnode.git.replica.foreign_bases import ROUNDS
 from meshnode.git.replica.pack_parser import format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import KINDS
@@ -21,7 +21,7 @@ from meshnode.git.replica.store import open_stores
 from meshnode.git.replica.stores import Stores
 from meshnode.ports import SmallPush
 from tests.adapters.git.sample import git
-from tests.chaos.packs import GitObject, make_commit, make_file, make_pack, make_tree
+from tests.chaos.packs import Delta, GitObject, make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import KEY, MAIN, Writes
 
 PUSH = RoundId("e" * 32)
@@ -51,7 +51,7 @@ class Replica:
         await self.stores.store.apply(round_)
         self.writes.publish(round_)
 
-    async def read(self, tip: GitObject, *objects: GitObject) -> SmallPush | None:
+    async def read(self, tip: GitObject, *objects: GitObject | Delta) -> SmallPush | None:
         """What becomes of a push that brings `objects`."""
         oid = ObjectId(tip.oid)
         return await self.stores.packs.read_small(KEY, PUSH, make_pack([tip, *objects]), [oid], commits=[oid])
@@ -187,3 +187,35 @@ async def test_trees_of_rounds_that_others_lead_are_in_memory_for_a_while_after_
             [raw and (raw.info.kind.value, raw.data) for raw in found] == [("commit", tip.body), ("tree", root.body)]
         )
     assert kept == [False, *[True] * ROUNDS, False]
+
+
+async def read_edit(replica: Replica) -> tuple[SmallPush, GitObject, GitObject]:
+    """A push that edits one file and adds another; it, and both."""
+    edited, added = make_file(b"a, edited"), make_file(b"added")
+    root = make_tree({**FILES, "a": edited, "n": added})
+    push = await replica.read(
+        make_commit(FIRST.oid, "second", root), Delta(ROOT, root), Delta(FILES["a"], edited), added
+    )
+    assert push is not None
+    return push, edited, added
+
+
+async def test_a_file_that_came_as_a_delta_stays_in_memory_for_its_next_edit(replica: Replica) -> None:
+    push, edited, added = await read_edit(replica)
+    recall = replica.objects.memory(KEY)
+    assert recall(edited.oid) is None
+    replica.stores.packs.note_written(KEY, [push])
+    assert (recall(edited.oid).data, recall(added.oid)) == (edited.body, None)
+
+
+@pytest.mark.parametrize("has_deltas", [False, True])
+async def test_files_of_rounds_that_others_lead_are_read_only_where_pushes_have_deltas(
+    replica: Replica, has_deltas
+) -> None:
+    replica.stores.packs.expect_pushes(KEY)
+    if has_deltas:
+        await read_edit(replica)
+    round_, _, _ = await vote_on_foreign(replica, FIRST, b"theirs")
+    await replica.stores.store.apply(replica.writes.publish(round_))
+    replica.stores.packs.note_applied(KEY, round_.round_id)
+    assert (replica.objects.memory(KEY)(make_file(b"theirs").oid) is not None) == has_deltas
