@@ -100,6 +100,12 @@ def sync(descriptor: int, path: Place) -> None:
         os.fsync(descriptor)
 
 
+def sync_bytes(descriptor: int, path: Place) -> None:
+    """Make a file's bytes and length durable, not its times: where it was only overwritten, the file system has nothing to note."""
+    with _seen("sync", path, descriptor=descriptor):
+        os.fdatasync(descriptor)
+
+
 def sync_all(descriptor: int, path: Place) -> None:
     """Make everything durable on the file system that has this file."""
     with _seen("sync_all", path, descriptor=descriptor):

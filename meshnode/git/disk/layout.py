@@ -15,6 +15,7 @@
     <data>/damaged/<partition>-<repository>-<number>/    replicas set aside
     <data>/deleted/<partition>-<repository>.json         tombstones of deleted repositories
     <data>/redo/<number>-<chance>                        what small steps of the last seconds changed (git/disk/redo_log.py)
+    <data>/redo/spare                                    room for the next such file, while steps keep coming
     <data>/trash/                                        what is being deleted
     <data>/families.json                                 fork families that have a partition for themselves
     <data>/read-replicas.json                            partitions of which this node's copies never vote

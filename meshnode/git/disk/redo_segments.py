@@ -1,5 +1,8 @@
 """The files of the redo log: entries are appended to the newest, and those that come together share a sync.
 
+While steps keep coming, a file that is done with is the next one under a new name: a sync of blocks that a file has already takes half
+the time, and waits for no journal of the file system. What it held does not pass for entries, whose checksums are of the name.
+
 Source: fsync(2), which tells only once of bytes that a disk did not take.
 """
 
@@ -11,6 +14,7 @@ import re
 import secrets
 import threading
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
@@ -22,6 +26,7 @@ from meshnode.git.disk.files import sync_directory
 from meshnode.git.disk.redo_entries import Entry, FileState, format_entry, parse_entries
 
 _NAME: Final = re.compile(r"\d{12}-[0-9a-f]{32}")
+SPARE: Final = "spare"
 
 
 @dataclass(eq=False)
@@ -72,6 +77,7 @@ class Segments:
         self._directory = directory
         self._all: tuple[Segment, ...] = ()
         self._current: Segment | None = None
+        self._has_spare = False
         self._size_bytes = 0
         self._lock = threading.Lock()
         self._step_ended = threading.Condition(self._lock)
@@ -145,13 +151,27 @@ class Segments:
     def remove(self, closed: Sequence[Segment]) -> None:
         """Remove what `closed` has given, durably."""
         for segment in closed:
-            durable.unlink(segment.path, is_missing_fine=True)
+            is_kept = self._take_out(segment)
             sync_directory(self._directory)  # for each: one that came back alone would say what is past
             with self._lock:
                 self._all = self._all[1:]
                 self._size_bytes -= segment.end
+                self._has_spare |= is_kept
             if segment.descriptor >= 0:
                 os.close(segment.descriptor)
+        with self._lock:
+            if not self._all:
+                self._has_spare = False
+                durable.unlink(self._directory / SPARE, is_missing_fine=True)
+
+    def _take_out(self, segment: Segment) -> bool:
+        """Take a file out of the log; whether it is kept to be written again."""
+        if self._current is not None and not self._has_spare and not segment.has_failed:
+            with suppress(OSError):
+                durable.rename(segment.path, self._directory / SPARE)
+                return True
+        durable.unlink(segment.path, is_missing_fine=True)
+        return False
 
     def sync(self, segment: Segment, end: int) -> None:
         """Return when a file is durable up to `end`: by this thread's sync, or by one that began after its write.
@@ -165,7 +185,7 @@ class Segments:
                 raise OSError(errno.EIO, os.strerror(errno.EIO), str(segment.path))
             written = segment.end
             try:
-                durable.sync(segment.descriptor, segment.path)
+                durable.sync_bytes(segment.descriptor, segment.path)
             except OSError:
                 segment.has_failed = True
                 with self._lock:
@@ -176,7 +196,11 @@ class Segments:
     def _begin(self) -> Segment:
         number = int(self._all[-1].path.name.partition("-")[0]) + 1 if self._all else 1
         path = self._directory / f"{number:012}-{secrets.token_hex(16)}"
-        segment = Segment(path, durable.create(path, os.O_WRONLY | os.O_EXCL, 0o600))
+        if self._has_spare:
+            self._has_spare = False
+            with suppress(OSError):
+                durable.rename(self._directory / SPARE, path)
+        segment = Segment(path, durable.create(path, os.O_WRONLY, 0o600))
         self._all += (segment,)
         sync_directory(self._directory)
         return segment

@@ -18,6 +18,7 @@ from meshnode.config import ReplicationSettings
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.git.disk import durable, redo_log
 from meshnode.git.disk.durable import Change
+from meshnode.git.disk.redo_segments import SPARE
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.description import describe_disk
 from meshnode.git.replica.pack_writer import write_pack
@@ -372,3 +373,49 @@ async def test_a_turn_of_the_log_is_due_early_where_it_grows_fast(node: Node, mo
     assert node.replicas.redo.is_turn_due()
     node.replicas.redo.turn()
     assert not node.replicas.redo.is_turn_due()
+
+
+async def leave_a_spare(node: Node) -> int:
+    """Push through two turns of the log; the inode of its first file."""
+    for _ in range(4):
+        await node.push()
+    (first,) = node.log()
+    inode = first.stat().st_ino
+    node.replicas.redo.turn()
+    await node.push()
+    node.replicas.redo.turn()
+    return inode
+
+
+async def test_a_file_of_the_log_is_written_over_and_what_it_held_does_not_come_back(node: Node) -> None:
+    inode = await leave_a_spare(node)
+    size = (node.data / "redo" / SPARE).stat().st_size
+    await node.push()
+    assert (node.log()[-1].stat().st_ino, node.log()[-1].stat().st_size) == (inode, size)
+    node.start()
+    await node.check(6)
+    assert node.log() == []
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_a_node_at_rest_has_no_spare_file_of_the_log(node: Node, is_killed: bool) -> None:
+    await leave_a_spare(node)
+    assert node.log()[-1].name == SPARE
+    if is_killed:
+        node.start()
+    else:
+        node.replicas.redo.turn()
+    assert node.log() == []
+    await node.check(5)
+
+
+@pytest.mark.parametrize("is_kept", [False, True])
+async def test_a_file_of_the_log_that_cannot_be_renamed_is_done_without(node: Node, is_kept: bool) -> None:
+    refuse = failing(errno.ENOSPC, {"rename"}, "redo/")
+    node.refuse = node.refuse if is_kept else refuse
+    await leave_a_spare(node)
+    node.refuse = refuse
+    await node.push()
+    await node.replicas.checkpoint()
+    assert node.log() == []
+    await node.check(6)
