@@ -138,6 +138,7 @@ class TokenSigner:
         self.issuer = issuer
         self._encoder = JwtEncoder(key)
         self._clock = clock
+        self._last = b"", digest(b"")
 
     def use_key(self, key: PrivateKey) -> None:
         """Sign with another key from now on."""
@@ -162,12 +163,19 @@ class TokenSigner:
         }
         if method:
             claims["sub"] = method
-        body_digest = None if first_body is None else digest(first_body)
+        body_digest = None if first_body is None else self._digest_of(first_body)
         if body_digest is not None:
             claims["body"] = body_digest
         if half is not None:
             claims["session"] = half.public
         return SignedRequest(self._encoder.encode(claims), jti, half=half, body_digest=body_digest)
+
+    def _digest_of(self, body: bytes) -> str:
+        """A round goes to several nodes as one object, which is hashed once."""
+        last = self._last
+        if last[0] is not body:
+            last = self._last = body, digest(body)
+        return last[1]
 
 
 class RequestVerifier:

@@ -134,6 +134,8 @@ class WholeRounds:
         self._gathering = Gathering(self._let_go)
         self._newest: _Round | None = None
         """A round goes to one node right after the other, in the same message."""
+        self._sent: tuple[object, bytes] | None = None
+        """What the last call of this turn has brought, and its message."""
         self._last: LruCache[RepositoryId, tuple[RoundId, float, bool]] = LruCache(REPOSITORIES_MAX)
         """The last round of each repository, when it went out, and whether it followed soon after the one before."""
 
@@ -239,14 +241,25 @@ class WholeRounds:
             line.awaited = None
         self._send(node, line)
 
+    def _request_of(self, rounds: Sequence[_Round], published: Sequence[_Published]) -> bytes:
+        """The message of a call. The same one mostly goes to the next node in the same turn of the loop."""
+        bases = {round_.stage.round.base_round_id for round_ in rounds}
+        told = [one for one in published if one.round_id not in bases]
+        content = [round_.stage for round_ in rounds], [one.round_id for one in told]
+        if self._sent is None or self._sent[0] != content:
+            request = pb.PrepareWholeRequest(
+                rounds=[round_.message for round_ in rounds], published=[one.message() for one in told]
+            )
+            self._sent = content, request.SerializeToString()
+            asyncio.get_running_loop().call_soon(self._forget_sent)
+        return self._sent[1]
+
+    def _forget_sent(self) -> None:
+        self._sent = None
+
     async def _carry(self, node: NodeId, rounds: Sequence[_Round], published: Sequence[_Published]) -> None:
         try:
-            bases = {round_.stage.round.base_round_id for round_ in rounds}
-            request = pb.PrepareWholeRequest(
-                rounds=[round_.message for round_ in rounds],
-                published=[one.message() for one in published if one.round_id not in bases],
-            )
-            answer = await self._call(node, request.SerializeToString())
+            answer = await self._call(node, self._request_of(rounds, published))
             for round_, result in zip(rounds, _results(node, answer, len(rounds)), strict=True):
                 if result is None:
                     self._ask_again(node, round_)
