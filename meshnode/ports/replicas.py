@@ -135,7 +135,8 @@ class ReplicaStore(Protocol):
 
     async def apply(self, round_: Round, *, is_published: bool = True) -> ReplicaState:
         """Move a prepared round's objects in, update references and HEAD, append to the history, record the
-        generation, drop the journal record: durable on return, replayable after a crash at any point.
+        generation, drop the journal record: replayable after a crash at any point. Durable before the replica's next
+        vote and before its objects or history are read; a power cut until then leaves the round in the journal.
 
         Applying what is applied already changes nothing. A DELETE removes references and, unless forks need
         them, objects. A RENAME changes the self-description.

@@ -131,6 +131,29 @@ class LoggedDeferred(Logged):
         return await site.receive_whole(self.writes.update({MAIN: tip}), self.shipments[tip], [])
 
 
+class LoggedLazily(LoggedDeferred):
+    """Applies wait for no sync; behind one comes a new file of the log, a reader, the end of the file that has its vote."""
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        await self.create(site)
+        await site.stores.replicas.checkpoint()
+
+    async def act(self, site: Site) -> None:
+        objects, redo = site.objects, site.stores.replicas.redo
+        redo.deferred.after_rounds = 0
+        await self.push(site, objects.second, {MAIN: objects.second})
+        redo.turn()
+        await site.publish(self.writes, await self.go_back(site, objects.first))
+        round_ = await self.vote(site, objects.third, self.writes.update({MAIN: objects.third}))
+        await site.publish(self.writes, round_)
+        await site.stores.reader.snapshot(KEY)
+        round_ = await self.go_back(site, objects.second)
+        redo.turn()
+        await site.publish(self.writes, round_)
+        redo.turn()
+
+
 class LoggedCombine(Logged):
     """Packs that only the log has durably are combined, and a round is aborted."""
 

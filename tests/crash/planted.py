@@ -5,6 +5,7 @@ They are planted in the processes that die, or in those that start afterwards; n
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -97,6 +98,26 @@ def a_checkpoint_that_syncs_nothing() -> None:
     _put(redo_log, sync_names=lambda *_: None)
 
 
+def _lazy_unless_in(caller: str) -> None:
+    sync_lazy = Segments.sync_lazy
+
+    def unless_called(self: Segments, **arguments) -> None:
+        if inspect.stack(0)[1].function != caller:
+            sync_lazy(self, **arguments)
+
+    _put(Segments, sync_lazy=unless_called)
+
+
+def a_vote_gone_before_its_apply() -> None:
+    """The file of the log that has a vote goes while the apply's entry is in memory alone."""
+    _lazy_unless_in("_remove_closed")
+
+
+def a_log_with_a_gap() -> None:
+    """A new file of the log is synced, and the end of the one before is not."""
+    _lazy_unless_in("_begin")
+
+
 def entries_that_are_never_void() -> None:
     """A start puts what the log says in the place of what git has written since."""
     _put(Segments, void=lambda *_: None)
@@ -106,9 +127,9 @@ def a_joined_pack_that_is_not_logged() -> None:
     """Packs become one that neither the log nor a sync has."""
     enter = Segments.enter
 
-    def unless_joined(self: Segments, key: ReplicaKey, files: list) -> object:
+    def unless_joined(self: Segments, key: ReplicaKey, files: list, **more) -> object:
         is_joined = bool(files) and all(one.name.startswith("objects/") for one in files)
-        return enter(self, key, [FileState("refs/", b"")] if is_joined else files)
+        return enter(self, key, [FileState("refs/", b"")] if is_joined else files, **more)
 
     _put(Segments, enter=unless_joined)
 
@@ -146,6 +167,8 @@ PLANTED: Final[dict[str, Callable[[], None]]] = {
         record_gone_before_the_history,
         a_log_that_is_not_synced,
         a_checkpoint_that_syncs_nothing,
+        a_vote_gone_before_its_apply,
+        a_log_with_a_gap,
         entries_that_are_never_void,
         a_joined_pack_that_is_not_logged,
     )

@@ -27,6 +27,8 @@ CAUGHT = {
     "record-gone-before-the-history": ("push", "what it had voted for is lost"),
     "a-log-that-is-not-synced": ("logged-create", "what it had voted for is lost"),
     "a-checkpoint-that-syncs-nothing": ("logged-pushes", "what it had voted for is lost"),
+    "a-vote-gone-before-its-apply": ("logged-lazily", "what it had voted for is lost"),
+    "a-log-with-a-gap": ("logged-lazily", "what it had voted for is lost"),
     "entries-that-are-never-void": ("logged-beside-git", "what it had voted for is lost"),
     "a-joined-pack-that-is-not-logged": ("logged-deferred", "git fsck"),
     "a-start-that-redoes-nothing": ("logged-create", "what it had voted for is lost"),

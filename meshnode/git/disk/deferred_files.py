@@ -111,7 +111,7 @@ class DeferredFiles:
             return key in self._replicas and self._replicas[key][0].since in segments
 
     def add(self, key: ReplicaKey, files: Sequence[FileState], segment: Segment) -> None:
-        """Take the files of an entry that is durable."""
+        """Take the files of an entry of the log."""
         with self._lock:
             parts = self._replicas.setdefault(key, [])
             if not parts or parts[-1].is_begun:
@@ -129,6 +129,8 @@ class DeferredFiles:
                 parts = list(self._replicas.get(key, ()))
                 for part in parts:
                     part.is_begun = True
+            with suppress(OSError):  # then only the files can make it durable
+                self._segments.sync_lazy()
             for part in parts:
                 if may_join and not parts[0].has_failed:
                     part.files = self._joined(key, part.files)

@@ -2,7 +2,8 @@
 
     promise     what files are to be --> the log, synced; they are written when somebody wants them, which seldom happens
     write       what files are to be --> the log, synced --> the files, with what was promised before; nothing else is synced
-    defer       the same for a replica that is written all the time: its files follow when somebody wants them, or with the checkpoint
+    defer       for a replica that is written all the time: the log, synced with the next step; its files follow behind that sync,
+                when somebody wants them or with the checkpoint
     checkpoint  later entries go to a new file --> all that the others name is written and synced --> they go
     start       what the log says and the files do not is written --> checkpoint
 
@@ -73,7 +74,8 @@ class RedoLog:
 
     def is_open(self) -> bool:
         """Whether a step may go by the log now."""
-        return self._failure is None and self._segments.size_bytes() < BYTES_MAX and self.is_allowed()
+        is_sound = self._failure is None and not self._segments.has_gap()
+        return is_sound and self._segments.size_bytes() < BYTES_MAX and self.is_allowed()
 
     def is_turn_due(self) -> bool:
         """Whether so much was logged since the last `turn` that the next one must not wait: in all, or of one replica."""
@@ -118,12 +120,13 @@ class RedoLog:
             with self._lock_of(key):
                 self._write(key, self._add(key, files, step.segment), locks)
 
-    def defer(self, key: ReplicaKey, files: Sequence[FileState]) -> Halves:
-        """Make durable what files are to be, and write none. Those of them that were promised go."""
+    def defer(self, key: ReplicaKey, files: Sequence[FileState]) -> None:
+        """Log what files are to be, and write none. Those of them that were promised go.
+
+        A power cut may take this back, until somebody has wanted the files or a later step has ended.
+        """
         self.deferred.note_round(key)
-        with self._segments.enter(key, files) as step:
-            yield
-            step.sync()
+        with self._segments.enter(key, files, is_lazy=True) as step:
             with self._lock_of(key):
                 promised = self._unwritten.get(key, {})
                 self.deferred.add(key, [one for one in files if one.name not in promised], step.segment)
@@ -168,6 +171,8 @@ class RedoLog:
         self._unwritten = fold_entries(read_entries(self._layout.redo))
         self._begun = set(self._unwritten)
         self._segments.adopt({key: set(files) for key, files in self._unwritten.items()})
+        with suppress(OSError):  # a process that was killed leaves entries in memory alone
+            sync_names(self._layout.redo, os.listdir(self._layout.redo))
         with suppress(OSError):  # told by the next checkpoint, and to whoever wants a replica that is unwritten
             self.checkpoint()
 
@@ -198,6 +203,8 @@ class RedoLog:
                     hindrance = error
             if hindrance is not None:
                 raise hindrance
+            if closed:
+                self._segments.sync_lazy(but=closed)  # what these promised may be nowhere else
             with self._noting_failure():
                 if self._file_system >= 0 and sum(len(names) for _, names in named) > self.one_by_one_max:
                     durable.sync_all(self._file_system, self._layout.redo)

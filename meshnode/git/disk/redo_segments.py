@@ -13,7 +13,7 @@ import os
 import re
 import secrets
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -38,6 +38,8 @@ class Segment:
     """-1: it is of the run before."""
     end: int = 0
     synced: int = 0
+    owed: int = 0
+    """Where the last entry ends that was acted on without a sync."""
     has_failed: bool = False
     """A sync has: a later one may succeed without having written what that one was to."""
     steps: int = 0
@@ -104,9 +106,15 @@ class Segments:
         with self._lock:
             return {name for segment in self._all for name in segment.names.get(key, ())}
 
-    def enter(self, key: ReplicaKey, files: Sequence[FileState]) -> Step:
-        """Append an entry. `closed` waits with its file until the step is left."""
+    def has_gap(self) -> bool:
+        """Whether an entry that was acted on may never be durable. None is taken then, until its file is removed."""
+        return any(segment.has_failed and segment.synced < segment.owed for segment in self._all)
+
+    def enter(self, key: ReplicaKey, files: Sequence[FileState], *, is_lazy: bool = False) -> Step:
+        """Append an entry. `closed` waits with its file until the step is left. `is_lazy`: it is acted on without a sync."""
         with self._lock:
+            if self._current is not None and self._current.has_failed:
+                self._current = None
             segment = self._current = self._current or self._begin()
             entry = format_entry(key, files, segment.name)
             try:
@@ -115,6 +123,7 @@ class Segments:
                 self._current = None  # nothing is read behind half an entry
                 raise
             end = segment.end = segment.end + len(entry)
+            segment.owed = end if is_lazy else segment.owed
             self._size_bytes += len(entry)
             if files:
                 segment.names.setdefault(key, set()).update([one.name for one in files])
@@ -157,8 +166,10 @@ class Segments:
                 self._all = self._all[1:]
                 self._size_bytes -= segment.end
                 self._has_spare |= is_kept
-            if segment.descriptor >= 0:
-                os.close(segment.descriptor)
+            with segment.syncing:
+                segment.synced = segment.end  # for whoever is about to sync it
+                if segment.descriptor >= 0:
+                    os.close(segment.descriptor)
         with self._lock:
             if not self._all:
                 self._has_spare = False
@@ -188,12 +199,17 @@ class Segments:
                 durable.sync_bytes(segment.descriptor, segment.path)
             except OSError:
                 segment.has_failed = True
-                with self._lock:
-                    self._current = None
                 raise
             segment.synced = written
 
+    def sync_lazy(self, *, but: Container[Segment] = ()) -> None:
+        """Make all entries durable that were acted on. Raises as `sync`."""
+        for segment in self._all:
+            if segment.synced < segment.owed and segment not in but:
+                self.sync(segment, segment.owed)
+
     def _begin(self) -> Segment:
+        self.sync_lazy()  # or the disk might keep an entry and lose the one that it goes on from
         number = int(self._all[-1].path.name.partition("-")[0]) + 1 if self._all else 1
         path = self._directory / f"{number:012}-{secrets.token_hex(16)}"
         if self._has_spare:

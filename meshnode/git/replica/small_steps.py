@@ -2,7 +2,7 @@
 
     prepare   record and pack are promised to the journal; for a create, the whole directory is
     apply     references are locked and looked at -> pack, references, HEAD, history are written; the journal's files mostly never are
-              where branches move all the time: the same is deferred, with no look at the references
+              where branches move all the time: the same is deferred, with no look at the references and no sync of its own
 
 Each step says False where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
 references that git moves, a long packed-refs, a history that is rewritten. The caller holds the replica's lock.
@@ -98,9 +98,7 @@ class SmallSteps:
         line, gone = format_line(round_, encoded), FileState(f"{kept}.json", None)
         if _moves_branches(round_) and self._redo.may_defer(key, is_crowded=self._batches.together >= CROWD):
             end = self._redo.deferred.end_of(key, _HISTORY) or self._replicas.history(key).end()
-            yield from self._redo.defer(
-                key, [*objects, *_plan_refs(round_.edits), FileState(_HISTORY, line, end), gone]
-            )
+            self._redo.defer(key, [*objects, *_plan_refs(round_.edits), FileState(_HISTORY, line, end), gone])
             return True
         self._redo.write_deferred(key)
         is_new = self._redo.is_unwritten(key, STATE)

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from meshnode.base.errors import Overloaded, ReplicaBehind
+from meshnode.base.errors import Corrupt, Overloaded, ReplicaBehind
 from meshnode.base.ids import Generation, RoundId
 from meshnode.base.waits import note_left_alone
 from meshnode.config import PushSettings
@@ -55,7 +55,37 @@ def packs_of(node: Node) -> int:
 async def test_a_push_changes_the_log_alone(busy: Node) -> None:
     await busy.push()
     assert (await busy.stores.reader.references(KEY)).refs[MAIN] == busy.tip
-    assert [(one.kind, one.path) for one in busy.changes] == 2 * [(kind, *busy.log()) for kind in ("write", "sync")]
+    assert [(one.kind, one.path) for one in busy.changes] == [
+        (kind, *busy.log()) for kind in ("write", "sync", "write")
+    ]
+    await busy.check(ALL + 1)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_no_file_is_written_before_its_entry_is_durable(busy: Node, is_killed: bool) -> None:
+    (log,) = busy.log()
+    if is_killed:
+        busy.start()
+    await busy.stores.reader.snapshot(KEY)
+    first = next(one for one in busy.changes if one.kind == "sync" or one.path.is_relative_to(busy.path))
+    assert (first.kind, first.path) == ("sync", log)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_an_apply_whose_entry_the_disk_did_not_take_is_made_durable_in_the_files(
+    busy: Node, is_killed: bool
+) -> None:
+    (log,) = busy.log()
+    busy.refuse = failing(errno.EIO, {"sync"}, log.name)
+    with pytest.raises(Corrupt):
+        await busy.vote()
+    assert not busy.replicas.redo.is_open(), "a later entry would go on from one that may be lost"
+    await busy.push()
+    assert log not in busy.log()
+    assert busy.path / MAIN in busy.syncs()
+    assert busy.replicas.redo.is_open()
+    if is_killed:
+        busy.start()
     await busy.check(ALL + 1)
 
 
