@@ -35,6 +35,13 @@ class CompanyWait:
         self.time_turn()
         return min(int(self._usual_ms or 0), self._time_ms_max)
 
+    async def begin_known_ms(self) -> int:
+        """`begin_ms`, behind this turn where none of late is known: the first writes of a burst find the loop as busy as later ones."""
+        self.time_turn()
+        if self._usual_ms is None:
+            await asyncio.sleep(0)
+        return self.begin_ms()
+
     def time_turn(self) -> None:
         """Learn from the rest of this turn, for waits that may soon begin."""
         if self._is_timing:

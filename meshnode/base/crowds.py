@@ -72,14 +72,19 @@ class Crowds(Generic[K]):
             crowd.inside -= 1
             crowd.left_s = asyncio.get_running_loop().time()
 
-    async def gather(self, place: K, waiting: Sized) -> None:
-        """Return when no more are to be waited for beside those who are `waiting`, which grows meanwhile."""
+    async def gather(self, place: K, waiting: Sized, *, is_behind_others: bool = False) -> None:
+        """Return when no more are to be waited for beside those who are `waiting`, which grows meanwhile.
+
+        `is_behind_others`: those who are inside and do not wait are answered together with these, so they cannot come back before.
+        """
         crowd = self._crowds.get(place)
         if crowd is None:
             return
         expected = min(max(crowd.most, crowd.most_before), self._enough)
+        if is_behind_others:
+            expected -= crowd.inside - len(waiting)
         if expected > 1 and (crowd.inside > 1 or asyncio.get_running_loop().time() - crowd.left_s < MET_MS / 1_000):
-            pause_ms = self._wait.begin_ms() / PAUSES
+            pause_ms = await self._wait.begin_known_ms() / PAUSES
             for _ in range(PAUSES if pause_ms else 0):
                 before = len(waiting)
                 if before >= expected:

@@ -108,7 +108,7 @@ class SmallPacks:
     async def _take(self, line: Line) -> list[_Push]:
         """The pushes of the next call."""
         try:
-            await self._crowds.gather(line, self._waiting[line])
+            await self._crowds.gather(line, self._waiting[line], is_behind_others=line[1] is not None)
         finally:
             self._beginning.remove(line)
         waiting = [push for push in self._waiting.pop(line) if not push.report.done()]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from meshnode.base.company import MET_MS
+from meshnode.base.company import MET_MS, CompanyWait
 from meshnode.base.crowds import PAUSES, Crowds
 from tests.sim.virtual_time import run_virtual
 
@@ -19,7 +19,7 @@ class Busy:
     async def is_still_busy(self) -> bool:
         return self.stays_so
 
-    def begin_ms(self) -> int:
+    async def begin_known_ms(self) -> int:
         return WAIT_MS
 
     def time_turn(self) -> None:
@@ -125,3 +125,32 @@ def test_a_place_has_company_while_somebody_is_there_and_just_after_several_were
         return found
 
     assert run_virtual(run()) == [False, True, False, True, False]
+
+
+def test_the_first_writers_of_a_burst_wait_as_long_as_their_own_turn_says() -> None:
+    """No turn of late was known, so they waited for nobody, and stayed one write ahead of those at other nodes."""
+
+    async def run() -> int:
+        wait = CompanyWait(turns=10, time_ms_max=WAIT_MS)
+        asyncio.get_running_loop().call_soon(asyncio.get_running_loop().spend, 0.004)
+        return await wait.begin_known_ms()
+
+    assert 39 <= run_virtual(run()) <= 40
+
+
+def test_writers_that_are_behind_others_do_not_wait_for_those() -> None:
+    """Ten waited for an eleventh, whose leader waited for them."""
+
+    async def run(*, is_behind_others: bool) -> int:
+        loop, place = asyncio.get_running_loop(), Place()
+        await place.round(4)
+        answer = loop.create_future()
+        tasks = [asyncio.create_task(place.crowds.join("here", answer)) for _ in range(4)]
+        await asyncio.sleep(0)
+        began_s = loop.time()
+        await place.crowds.gather("here", [2, 3, 4], is_behind_others=is_behind_others)
+        answer.set_result(None)
+        await asyncio.gather(*tasks)
+        return round(1_000 * (loop.time() - began_s))
+
+    assert [run_virtual(run(is_behind_others=one)) for one in (False, True)] == [PAUSE_MS, 0]
