@@ -16,7 +16,7 @@ from meshnode.auth.answers import CallFailed
 from meshnode.auth.stream import SignedStream
 from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest, MeshError, PeerUnavailable
-from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
+from meshnode.base.ids import Generation, NodeId, ObjectId, RepositoryId, RoundId
 from meshnode.base.iterators import close
 from meshnode.config import ReplicationSettings
 from meshnode.core.formats import SHARED_ROUNDS
@@ -105,6 +105,14 @@ class GrpcPeers:
     def begin_whole(self, node: NodeId, stage: StagePrepare) -> asyncio.Future[Vote] | None:
         """Send a short round in one message, with others that wait."""
         return self._whole.prepare(node, stage) if is_short(stage) and self._has_whole_rounds() else None
+
+    def begin_write(self, repository: RepositoryId) -> None:
+        """Have rounds wait for that of a small write."""
+        self._whole.gathering.begin_write(repository)
+
+    def end_write(self, repository: RepositoryId) -> None:
+        """Have them wait for it no longer."""
+        self._whole.gathering.end_write(repository)
 
     def begin_commit(self, node: NodeId, round_: Round) -> asyncio.Future[None] | None:
         """Have word of a published round go with the next ones."""

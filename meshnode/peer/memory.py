@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Mapping, Sequence
 from typing import TypeVar
 
 from meshnode.base.errors import MeshError, PeerUnavailable
-from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
+from meshnode.base.ids import Generation, NodeId, ObjectId, RepositoryId, RoundId
 from meshnode.base.iterators import close
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.ports import (
@@ -92,6 +92,12 @@ class MemoryPeers:
 
     def begin_whole(self, node: NodeId, stage: StagePrepare) -> None:
         """Every round goes by `prepare`."""
+
+    def begin_write(self, repository: RepositoryId) -> None:
+        """No round waits for another."""
+
+    def end_write(self, repository: RepositoryId) -> None:
+        """No round waits for another."""
 
     def begin_commit(self, node: NodeId, round_: Round) -> None:
         """Every word goes by `commit`."""

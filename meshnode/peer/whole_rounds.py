@@ -131,7 +131,7 @@ class WholeRounds:
     def __init__(self, call: Call) -> None:
         self._call = call
         self._lines: defaultdict[NodeId, _Line] = defaultdict(_Line)
-        self._gathering = Gathering(self._let_go)
+        self.gathering: Final = Gathering(self._let_go)
         self._newest: _Round | None = None
         """A round goes to one node right after the other, in the same message."""
         self._sent: tuple[object, bytes] | None = None
@@ -144,14 +144,14 @@ class WholeRounds:
         round_ = self._newest = _Round(stage, self._message_of(stage))
         round_.vote.add_done_callback(partial(self._leave, round_))
         line = self._lines[node]
-        is_held = self._gathering.enter(stage.round.round_id)
+        is_held = self.gathering.enter(stage.round.round_id, stage.round.repository)
         line.add(round_, is_held=is_held)
         if not is_held:
             self._send(node, line)
         return round_.vote
 
     def _leave(self, round_: _Round, _vote: object) -> None:
-        self._gathering.leave(round_.stage.round.round_id)
+        self.gathering.leave(round_.stage.round.round_id)
         if self._newest is round_:
             self._newest = None
 

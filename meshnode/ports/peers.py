@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from enum import Enum
 from typing import Protocol
 
-from meshnode.base.ids import Generation, NodeId, ObjectId, RefsDigest, RoundId
+from meshnode.base.ids import Generation, NodeId, ObjectId, RefsDigest, RepositoryId, RoundId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey, Round
@@ -127,6 +127,14 @@ class Peers(Protocol):
 
     def begin_whole(self, node: NodeId, stage: StagePrepare) -> asyncio.Future[Vote] | None:
         """`prepare` for a round that has its objects with it, at less than a task costs. None: it must go by `prepare`."""
+        ...
+
+    def begin_write(self, repository: RepositoryId) -> None:
+        """Take note of a small write that is being checked: other rounds may wait for its round, to share a call with it."""
+        ...
+
+    def end_write(self, repository: RepositoryId) -> None:
+        """Take note that such a write is over, however it ended."""
         ...
 
     async def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:

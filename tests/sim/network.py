@@ -14,7 +14,7 @@ from random import Random
 from typing import Any, Final, TypeVar
 
 from meshnode.base.errors import MeshError, PeerUnavailable
-from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
+from meshnode.base.ids import Generation, NodeId, ObjectId, RepositoryId, RoundId
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.engine.node import NodeEngine
 from meshnode.ports import (
@@ -159,6 +159,12 @@ class SimPeers:
         finally:
             pump.cancel()
             await asyncio.wait({pump})
+
+    def begin_write(self, repository: RepositoryId) -> None:
+        """No round waits for another."""
+
+    def end_write(self, repository: RepositoryId) -> None:
+        """No round waits for another."""
 
     def begin_whole(self, node: NodeId, stage: StagePrepare) -> asyncio.Future[Vote] | None:
         """The same for a round that has its objects with it; some go as a stream all the same, as they do to older programs."""

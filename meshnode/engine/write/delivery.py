@@ -141,11 +141,14 @@ class Delivery:
             if head is not None and self._record is None:
                 whole = await self._read_first(head, edits)
             elif head is not None:
+                writer.peers.begin_write(key.repository)
                 try:
                     async with own_faults_first(writer.replicas, key):
                         return await self._share(shared, head, edits, make_draft, make_request, deleted=deleted)
                 except NeedsGit:
                     self.is_deciding = False  # it may have been sent with others once, and been overtaken
+                finally:
+                    writer.peers.end_write(key.repository)
             if head is not None and whole is None:
                 line = shared.at_git.place(self._name)
         await self._catch_up()

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from meshnode.base.ids import NodeId
-from meshnode.peer.gathering import ENOUGH_MAX, GATHER_MS_MAX, MET_MS, PAUSE_MS, Gathering
+from meshnode.peer.gathering import BACK_MS, CHECKS_MS, ENOUGH_MAX, GATHER_MS_MAX, MET_MS, PAUSE_MS, Gathering
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
@@ -79,15 +79,15 @@ def test_no_round_gathers_for_longer_than_the_limit():
 async def crowded():
     """Rounds have met on a busy loop, and a wait for more has just begun."""
     loop, gathering = asyncio.get_running_loop(), Gathering(lambda: None)
-    gathering.enter("first")
+    gathering.enter("first", "other")
     for _ in range(5):
         await asyncio.sleep(GATHER_MS_MAX / 1_000 + 0.01)
-        gathering.enter("second")
+        gathering.enter("second", "other")
         loop.spend(0.004)
         await asyncio.sleep(0)
         gathering.leave("second")
     await asyncio.sleep(GATHER_MS_MAX / 1_000 + 0.01)
-    assert gathering.enter("third")
+    assert gathering.enter("third", "other")
     gathering.leave("third")
     return gathering
 
@@ -96,7 +96,7 @@ def test_a_node_that_was_busy_a_while_ago_holds_no_round():
     async def story():
         gathering = await crowded()
         await asyncio.sleep(10)
-        assert not any(gathering.enter(name) for name in ("one", "two", "three"))
+        assert not any(gathering.enter(name, "other") for name in ("one", "two", "three"))
 
     run_virtual(story())
 
@@ -107,7 +107,7 @@ def test_a_round_that_is_alone_expects_company_only_just_after_others_have_met(a
         gathering = await crowded()
         gathering.leave("first")
         await asyncio.sleep(after_ms / 1_000)
-        assert gathering.enter("alone") is is_held
+        assert gathering.enter("alone", "other") is is_held
 
     run_virtual(story())
 
@@ -120,7 +120,7 @@ def test_a_wait_ends_as_soon_as_the_writers_of_the_last_one_are_back(writers, en
         gathering = await crowded()
         gathering.leave("first")
         for number in range(writers):
-            gathering.enter(f"before {number}")
+            gathering.enter(f"before {number}", "other")
         for number in range(writers):
             gathering.leave(f"before {number}")
         await asyncio.sleep(GATHER_MS_MAX / 1_000 + 0.01)
@@ -128,7 +128,7 @@ def test_a_wait_ends_as_soon_as_the_writers_of_the_last_one_are_back(writers, en
         gathering._on_end = lambda: ended.append(True)
         for number in range(enough):
             assert not ended
-            assert gathering.enter(f"back {number}")
+            assert gathering.enter(f"back {number}", "other")
             await asyncio.sleep(0.001)
         assert ended == [True]
 
@@ -153,5 +153,79 @@ def test_a_wait_for_writers_that_have_done_their_work_ends_when_the_loop_has_tim
         await asyncio.sleep(3 * PAUSE_MS / 1_000)
         working.cancel()
         assert bool(ended) is is_over
+
+    run_virtual(story())
+
+
+class Ends:
+    """When the waits of a gathering have ended, in milliseconds from now."""
+
+    def __init__(self, gathering=None):
+        self.gathering = gathering or Gathering(lambda: None)
+        self.gathering._on_end, self.at_ms, self._began_s = self._note, [], asyncio.get_running_loop().time()
+
+    def _note(self):
+        self.at_ms.append(round(1_000 * (asyncio.get_running_loop().time() - self._began_s)))
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_the_first_round_of_a_burst_waits_for_writes_that_are_being_checked_and_no_longer(is_refused):
+    """It went alone, and its writer stayed one write ahead of the others."""
+
+    async def story():
+        ends = Ends()
+        for name in "abc":
+            ends.gathering.begin_write(name)
+        assert ends.gathering.enter("of a", "a")
+        await asyncio.sleep(0.002)
+        assert ends.gathering.enter("of b", "b")
+        await asyncio.sleep(0.002)
+        if is_refused:
+            ends.gathering.end_write("c")
+        else:
+            assert ends.gathering.enter("of c", "c")
+        await asyncio.sleep(1)
+        assert ends.at_ms == [4]
+
+    run_virtual(story())
+
+
+def test_a_write_that_waits_for_something_else_keeps_one_round_for_a_moment_and_none_later():
+    async def story():
+        ends = Ends()
+        for name in ("stuck", "a"):
+            ends.gathering.begin_write(name)
+        assert ends.gathering.enter("first", "a")
+        await asyncio.sleep(CHECKS_MS / 1_000 + 0.001)
+        assert ends.at_ms == [PAUSE_MS]
+        ends.gathering.leave("first")
+        ends.gathering.end_write("a")
+        ends.gathering.begin_write("a")
+        assert not ends.gathering.enter("second", "a")
+
+    run_virtual(story())
+
+
+@pytest.mark.parametrize("is_back", [False, True])
+def test_a_wait_that_has_all_writes_of_its_node_ends_when_the_last_one_answered_could_be_back(is_back):
+    """The last rounds of a burst waited 40 ms for writers that had done their work."""
+
+    async def story():
+        gathering = await crowded()
+        gathering.leave("first")
+        await asyncio.sleep(GATHER_MS_MAX / 1_000 + 0.01)
+        gathering._crowd = 3
+        ends = Ends(gathering)
+        gathering.begin_write("b")
+        gathering.end_write("b")
+        gathering.begin_write("a")
+        assert gathering.enter("of a", "a")
+        if is_back:
+            await asyncio.sleep((BACK_MS - 1) / 1_000)
+            gathering.begin_write("b")
+            await asyncio.sleep(0.003)
+            assert gathering.enter("of b", "b")
+        await asyncio.sleep(1)
+        assert ends.at_ms == [BACK_MS + 2 * is_back]
 
     run_virtual(story())
