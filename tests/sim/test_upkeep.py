@@ -310,6 +310,23 @@ def test_a_node_that_is_busy_with_writes_lets_more_packs_come(times: int, *, is_
     play(story, count=0)
 
 
+def test_what_a_busy_node_has_let_come_is_combined_when_the_burst_is_over() -> None:
+    """It was left for the next pass, or for the first pushes of the next burst."""
+
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper, key = cluster.engine("n1").upkeeper, await key_of(cluster)
+        for _ in range(upkeeper.settings.packs_min + 3):
+            upkeeper.activity.note_write(BUSY_WRITES)
+            packs["n1"].add(3)
+            upkeeper.note_pack(key)
+            await cluster.clock.sleep(100)
+        assert not packs["n1"].combined + packs["n1"].running
+        await cluster.clock.sleep(2 * AT_REST_MS + packs["n1"].took_ms)
+        assert packs["n1"].count == 1
+
+    play(story, count=0)
+
+
 def test_work_that_falls_behind_or_is_asked_for_does_not_stand_back() -> None:
     async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
         packs["n1"].add(1)

@@ -1,6 +1,7 @@
 """Keeps this node's replicas fast: combines packs whenever enough have come, one replica of a repository at a time.
 
     a pack comes in --counted--> `upkeep.packs_min` there: look --> something to combine? --> the repository's turn --> combine
+    a node that is busy with writes lets twice as many come, and looks when the burst is over
     the first pack since the start, or one with everything there is: look, as nobody knows what is there
     packs were combined, and then none came for a moment (on a busy node, a minute): look whether one is to be made of all
     every `upkeep.interval_ms`: look at replicas that were written to since the last look, or where it led to nothing
@@ -126,6 +127,8 @@ class Upkeeper:
             self.site.supervisor.spawn("upkeep-first", self._keep_up(key))
             return
         packs, packs_min = (seen or 0) + self._new[key], self._packs_min()
+        if self.settings.packs_min <= packs < packs_min and self.settings.interval_ms:
+            self._await_rest(key)  # else the next burst would begin with this work
         if packs < packs_min or self._new[key] < packs_min // LOOKS or not self.settings.interval_ms:
             return
         if key not in self._waiting or is_urgent(packs, packs_min):
