@@ -142,11 +142,13 @@ def test_replicas_are_spread_evenly_under_pushes(five: Cluster, pushers: list[Pu
     assert plan["moves"]
     assert held(five) == before, "a plan changes nothing"
     five.meshnode("cluster", "rebalance", "--pause")
-    five.meshnode("cluster", "rebalance")
-    status = five.json("cluster", "status")["moves"]
-    assert (status["paused"], status["partitions"]) == (True, len(plan["moves"]))
-    assert held(five) == before, "paused"
-    five.meshnode("cluster", "rebalance", "--resume")
+    try:
+        plan = five.json("cluster", "rebalance")  # another one, where a node has told its sizes since
+        status = five.json("cluster", "status")["moves"]
+        assert (status["paused"], status["partitions"]) == (True, len(plan["moves"]))
+        assert held(five) == before, "paused"
+    finally:
+        five.meshnode("cluster", "rebalance", "--resume")
     wait_at_rest(five)
     after = held(five)
     assert max(after.values()) - min(after.values()) <= 1
