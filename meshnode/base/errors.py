@@ -6,9 +6,11 @@ Messages are lower-case facts; values go into `fields`. Adapters wrap foreign ex
 
 from __future__ import annotations
 
-from typing import ClassVar, Self, TypeAlias
+from typing import ClassVar, Final, Self, TypeAlias
 
 Fact: TypeAlias = str | int | float | bool | None
+
+NO_SPACE: Final = "no space left on device"
 
 
 class MeshError(Exception):
@@ -146,6 +148,11 @@ class Overloaded(MeshError):
     """A limit is reached. Back off for `retry_after_ms` (a field) and retry."""
 
     code = "RESOURCE_EXHAUSTED"
+
+
+def is_disk_full(error: BaseException | None) -> bool:
+    """Whether the limit is the disk of one node, so that another may have room. No class of its own: older programs would not know it."""
+    return isinstance(error, Overloaded) and error.message == NO_SPACE
 
 
 class TooLarge(MeshError):

@@ -55,6 +55,8 @@ class OnlineNode:
     """Whether it still looks at its replicas after its start: nobody may take a copy away because it has one."""
     looked_at: frozenset[PartitionId] = frozenset()
     """Partitions of which that does not hold any more. An older program knows of none, and waits for all."""
+    is_full: bool = False
+    """Whether its disk lacks room, so that others had better lead writes. Advice, which an older program does without."""
 
     def is_looking_in(self, partition: PartitionId) -> bool:
         """Whether what records say of its replicas there is not sure yet."""
@@ -105,7 +107,7 @@ def encode_online(online: OnlineNode) -> bytes:
         "format_level": online.format_level,
     }
     looking = {"is_looking": True, "looked_at": sorted(online.looked_at)} if online.is_looking else {}
-    return encode_json({**told, **looking})
+    return encode_json({**told, **looking, **({"is_full": True} if online.is_full else {})})
 
 
 @lru_cache(DECODED_MAX)
@@ -121,5 +123,6 @@ def decode_online(value: bytes) -> OnlineNode:
             format_level=fields.number("format_level") if fields.has("format_level") else LEVEL_FIRST,
             is_looking=fields.has("is_looking") and fields.truth("is_looking"),
             looked_at=frozenset(map(parse_partition_id, fields.optional_numbers("looked_at"))),
+            is_full=fields.has("is_full") and fields.truth("is_full"),
         ),
     )

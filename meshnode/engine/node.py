@@ -207,6 +207,7 @@ class NodeEngine:
             on_keys=world.on_keys,
             on_change=self._on_cluster_change,
             on_settings=world.on_settings,
+            is_full=self.activity.is_full,
         )
         self.peers, self.remote = world.make_peers(self.membership)
         self.replicas = Replicas(

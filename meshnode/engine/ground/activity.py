@@ -16,6 +16,8 @@ SelfCheck = Callable[[], tuple[Sequence[str], Sequence[str]]]
 BUSY_WRITES: Final = 20
 SERVING_MS: Final = 2_000
 """How long after a read or a write a node counts as serving users."""
+FULL_MS: Final = 60_000
+"""How long a disk counts as full after it was found so: a write that is repeated within that time has another leader."""
 GONE_MAX: Final = 10_000
 """Replicas that are remembered when they have gone: more than go while a message is on its way."""
 _LONG_MS: Final = 86_400_000
@@ -33,6 +35,7 @@ class NodeActivity:
         self._worked_ms: deque[int] = deque(maxlen=BUSY_WRITES)
         self._written_ms: int | None = None
         self._read_ms: int | None = None
+        self._full_ms: int | None = None
         self._counters: list[Callable[[], int]] = []
         self._work_counters: list[Callable[[], int]] = []
         self._repairs: dict[ReplicaKey, RepairProgress] = {}
@@ -105,6 +108,14 @@ class NodeActivity:
         elif self._resting_since_ms is None:
             # A node that starts out of service never began anything that it would have to finish.
             self._resting_since_ms = self._clock.monotonic_ms() - (0 if self._is_started else _LONG_MS)
+
+    def note_full(self) -> None:
+        """The disk had no room for a write, or has hardly any."""
+        self._full_ms = self._clock.monotonic_ms()
+
+    def is_full(self) -> bool:
+        """Whether it was so lately."""
+        return self._full_ms is not None and self._clock.monotonic_ms() < self._full_ms + FULL_MS
 
     def check_with(self, check: SelfCheck) -> None:
         """Have what a part of this node finds wrong with it in `problems` and `warnings`."""

@@ -69,7 +69,9 @@ class ClusterMembership:
         on_keys: Callable[[Sequence[Node], Sequence[Application]], None],
         on_change: Callable[[], None],
         on_settings: Callable[[bytes | None], None] = lambda _: None,
+        is_full: Callable[[], bool] = lambda: False,
     ) -> None:
+        """`is_full`: whether this node's disk lacks room."""
         self.own = site.own
         self.version = 0
         """Grows with every change seen: whoever finds it unchanged need not look again."""
@@ -81,6 +83,7 @@ class ClusterMembership:
         self._on_keys = on_keys
         self._on_change = on_change
         self._on_settings = on_settings
+        self._is_full = is_full
         self._settings_entry: bytes | None = None
         self.has_position_agreement = False
         """Whether there is, or was, an agreement on positions of users."""
@@ -279,6 +282,10 @@ class ClusterMembership:
         entry = self._nodes.get(node)
         return entry is not None and entry.state is NodeState.DISABLED
 
+    def is_full(self, node: NodeId) -> bool:
+        """Whether its disk lacks room; of another node that is known a moment later."""
+        return self._is_full() if node == self.own else node in self._online and self._online[node].is_full
+
     def ordered(self, nodes: Sequence[NodeId]) -> list[NodeId]:
         """Those that take work, suspects last, otherwise in the given order."""
         working = [node for node in nodes if self.takes_work(node)]
@@ -346,6 +353,7 @@ class ClusterMembership:
             format_level=LEVEL_NEWEST,
             is_looking=self._is_looking,
             looked_at=self._looked_at,
+            is_full=self._is_full(),
         )
 
     async def _tell(self, lease: int) -> None:

@@ -2,7 +2,7 @@
 
 Reads: consistent replicas and read replicas that are ONLINE and AVAILABLE; this node first if it is one of them (a hop
 saved) unless its replica is in trouble (then last), the others in random order. Writes: consistent replicas in one order that is the same for everyone, so that pushes to
-one repository queue in one place; a preference only, the record's compare-and-set makes it safe.
+one repository queue in one place; a preference only, the record's compare-and-set makes it safe. Nodes whose disk is full come last.
 A read replica that is still being filled comes last for a while (`engine/ground/read_refusals.py`). Nodes that reads are to go
 round come behind all others (`engine/ground/avoidance.py`).
 
@@ -154,8 +154,13 @@ class CandidateRouter:
         """
         candidates, record = await self.leaders(name)
         if record is None and self.is_everywhere():
-            candidates.sort(key=lambda node: node != self.site.own)
+            return self.own_first(candidates)
         return candidates
+
+    def own_first(self, leaders: list[NodeId]) -> list[NodeId]:
+        """The same with this node first, unless its disk is full."""
+        own = self.site.own
+        return leaders if self.membership.is_full(own) else sorted(leaders, key=lambda node: node != own)
 
     def is_everywhere(self) -> bool:
         """Whether this node has a replica of every partition that new repositories may come to."""
@@ -182,7 +187,7 @@ class CandidateRouter:
             else consistent_nodes(record, self.membership.partition(record.partition))
         )
         ranked = sorted(nodes, key=lambda node: leader_rank(name, node))
-        candidates = self.membership.ordered(ranked)
+        candidates = sorted(self.membership.ordered(ranked), key=self.membership.is_full)
         if not candidates:
             raise ReadOnly("no consistent replica is online to lead the write; try again")
         return candidates, record

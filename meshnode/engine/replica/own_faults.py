@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from meshnode.base.errors import Corrupt, InvalidRequest, NotFound
+from meshnode.base.errors import Corrupt, InvalidRequest, NotFound, is_disk_full
 from meshnode.base.ids import parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.replica.replicas import Replicas
@@ -36,7 +36,7 @@ async def check_files(replicas: Replicas, key: ReplicaKey) -> None:
 
 class own_faults_first:  # noqa: N801 - used as a function is, for each push
     """Let a refusal of what is inside stand only where the replica's files are all there, and have the replica looked at where
-    they cannot be read. Raises Corrupt.
+    they cannot be read; where there is no room, let others lead for a while. Raises Corrupt.
     """
 
     def __init__(self, replicas: Replicas, key: ReplicaKey) -> None:
@@ -51,3 +51,5 @@ class own_faults_first:  # noqa: N801 - used as a function is, for each push
             self._replicas.on_doubt(self._key, str(error))
         elif isinstance(error, (InvalidRequest, NotFound)):
             await check_files(self._replicas, self._key)
+        elif is_disk_full(error):
+            self._replicas.activity.note_full()

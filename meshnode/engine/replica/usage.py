@@ -1,6 +1,7 @@
 """Tells the cluster what this node's replicas take on its disk, for plans and for how long moves will take.
 
-Sizes are read rarely and slowly; what is told is as old as its date says.
+Sizes are read rarely and slowly; what is told is as old as its date says. What is free is looked at often: a node
+without room leaves it to others to lead writes.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import shutil
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -32,6 +34,9 @@ REST_FACTOR: Final = 100
 """Sizes change slowly: reading them takes a hundredth of the time."""
 FIRST_PART: Final = 20
 """A starting node has better things to do, but plans should not wait for a whole interval."""
+ROOM_BYTES_MIN: Final = 32 << 20
+"""With less a disk counts as full before a write has failed."""
+ROOM_LOOK_MS: Final = 5_000
 
 DiskSpace = Callable[[], tuple[int, int]]
 """Size of the file system that holds the replicas, and what is free, in bytes. Blocking."""
@@ -60,6 +65,18 @@ class UsageReporter:
     def start(self) -> None:
         """Begin to measure."""
         self.site.supervisor.keep("usage", self._run_forever)
+        if self.disk_space is not None:
+            self.site.supervisor.keep("room", partial(self._watch_room, self.disk_space))
+
+    async def _watch_room(self, disk_space: DiskSpace) -> None:
+        while True:
+            with suppress(OSError):  # `usage_not_told` says it
+                total, free = await asyncio.to_thread(disk_space)
+                if total and free < ROOM_BYTES_MIN:
+                    if not self.replicas.activity.is_full():
+                        log.warning("disk_full", extra={"free_bytes": free})
+                    self.replicas.activity.note_full()
+            await self.site.clock.sleep(ROOM_LOOK_MS)
 
     async def _run_forever(self) -> None:
         told: NodeUsage | None = None

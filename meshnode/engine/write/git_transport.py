@@ -193,7 +193,7 @@ class GitTransport:
         errors = _Errors()
         nodes, known = ([self.site.own], None) if request.is_forwarded else await self.router.leaders(request.name)
         if awaited and self._is_better_here(request, known, awaited):
-            nodes.sort(key=lambda node: node != self.site.own)
+            nodes = self.router.own_first(nodes)
         nodes.sort(key=asked.count)
         small = b"".join([data async for data in body]) if request.is_small else b""
         for node in nodes:

@@ -18,7 +18,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
-from meshnode.base.errors import Corrupt, MeshError, Overloaded
+from meshnode.base.errors import NO_SPACE, Corrupt, MeshError, Overloaded
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.threads import in_thread
@@ -26,7 +26,6 @@ from meshnode.git.disk.threads import in_thread
 P = ParamSpec("P")
 T = TypeVar("T")
 
-NO_SPACE: Final = "no space left on device"
 NO_SPACE_IN_GIT: Final = "No space left on device"
 """How git says it, in the C locale."""
 RETRY_FULL_MS: Final = 10_000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import field
 
-from meshnode.base.errors import Overloaded
+from meshnode.base.errors import NO_SPACE, Overloaded
 from meshnode.base.ids import ObjectId, RefName, RefValue, RoundId, parse_repository_id
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey, Round
@@ -56,7 +56,7 @@ class MemoryDisk:
     def check_space(self) -> None:
         """Raise Overloaded where the disk is full."""
         if self.is_full:
-            raise Overloaded("no space left on device")
+            raise Overloaded(NO_SPACE)
 
     def note_revision(self, revision: int) -> None:
         """Note how far the catalog has got; replicas at rest since are forgotten."""

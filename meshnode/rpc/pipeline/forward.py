@@ -30,6 +30,7 @@ from meshnode.base.errors import (
     QuorumLost,
     ReadOnly,
     ReplicaBehind,
+    is_disk_full,
 )
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass
@@ -46,7 +47,7 @@ from meshnode.wire.status import promises_nothing_written
 ELSEWHERE_READ: Final = (ReplicaBehind, PeerUnavailable, Draining, Overloaded, Corrupt, CatalogUnavailable)
 """Errors after which another replica may well answer a read."""
 ELSEWHERE_WRITE: Final = (ReplicaBehind, PeerUnavailable, Draining, QuorumLost, CatalogUnavailable, Corrupt)
-"""Errors after which another coordinator may well manage. Not Overloaded: pushes to one repository queue in one
+"""Errors after which another coordinator may well manage. Not Overloaded, but for a full disk: pushes to one repository queue in one
 place on purpose, and going round that queue only makes rounds collide."""
 
 PASSING: Final = (ReplicaBehind, QuorumLost, ReadOnly)
@@ -224,4 +225,4 @@ def is_worth_elsewhere(error: MeshError, elsewhere: tuple[type[MeshError], ...])
     """
     if isinstance(error, OutcomeUnknown):
         return not error.fields.keys() & {"round", "round_id"}
-    return isinstance(error, elsewhere)
+    return isinstance(error, elsewhere) or is_disk_full(error)

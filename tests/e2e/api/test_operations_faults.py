@@ -250,10 +250,10 @@ def test_a_node_killed_in_the_midst_of_an_upload_sweeps_its_workshop(fragile: Cl
 
 
 @contextlib.contextmanager
-def full_disks(cluster: Cluster) -> Iterator[list[Path]]:
-    """Every node has a megabyte for what is on its way; afterwards as much as before."""
+def full_disks(cluster: Cluster, *nodes: int) -> Iterator[list[Path]]:
+    """These nodes, or all, have a megabyte for what is on its way; afterwards as much as before."""
     with contextlib.ExitStack() as stack:
-        places = [cluster.node_path(node) / "incoming" for node in cluster.numbers]
+        places = [cluster.node_path(node) / "incoming" for node in nodes or cluster.numbers]
         for place in places:
             subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "meshnode-test", str(place)], check=True)
             stack.callback(subprocess.run, ["umount", "--lazy", str(place)], check=True)
@@ -289,6 +289,24 @@ def test_a_full_disk_refuses_operations_and_harms_nothing(fragile: Cluster, own:
     assert list_refs(fragile.url(1, name))[MAIN] == started.oid
     assert commit_files(own, name, put("small", b"b"), request_key="full").oid
     assert not [kept for node in fragile.numbers for kept in (fragile.node_path(node) / "damaged").iterdir()]
+
+
+def test_a_full_disk_at_the_leader_alone_keeps_nobody_from_writing(work: Path, name: str, tmp_path: Path) -> None:
+    with running_cluster(tmp_path / "mesh") as cluster, Api(cluster) as api:
+        git("push", "--quiet", cluster.url(1, name), "main", "main:side", cwd=work)
+        leader = int(commit_files(api, name, put("a", b"a")).position.node[1:])
+        commit_files(api, name, put("b", b"b"), branch="refs/heads/side")
+        cluster.wait_quiet()
+        with full_disks(cluster, leader) as (place,):
+            (place / "balloon").write_bytes(bytes(1 << 20))
+            merge = pb.MergeRequest(repository=name, branch=MAIN, revision="side", author=AUTHOR, message="m")
+            assert operate(api, "Merge", merge, node=leader % 3 + 1).position.node != f"n{leader}"
+            (work / "large").write_bytes(os.urandom(3 << 20))  # too large to be sent a second time
+            git("add", ".", cwd=work)
+            git("commit", "--quiet", "-m", "large", cwd=work)
+            git("push", "--quiet", cluster.url(leader, name), "main:large", cwd=work)
+            assert commit_files(api, name, put("c", b"c"), node=leader).oid
+        cluster.wait_consistent(name)
 
 
 def test_more_commits_than_one_operation_takes_are_refused(fragile: Cluster, own: Api, name: str, work: Path) -> None:

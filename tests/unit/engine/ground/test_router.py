@@ -74,6 +74,9 @@ class Village:
     def ordered(self, nodes: list[NodeId]) -> list[NodeId]:
         return sorted((node for node in nodes if node not in self.resting), key=self.is_suspect)
 
+    def is_full(self, _node: NodeId) -> bool:
+        return False
+
     def is_suspect(self, node: NodeId) -> bool:
         return node in self.suspects
 
