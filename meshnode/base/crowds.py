@@ -20,7 +20,7 @@ K = TypeVar("K")
 T = TypeVar("T")
 
 PAUSES: Final = 4
-"""Parts of a wait. It ends after one in which nobody has come, where the processor has time again: the others have done their work."""
+"""Parts of a wait, at least. It ends after one in which nobody has come, where the processor has time again: the others have done their work."""
 PLACES_MAX: Final = 10_000
 """One that is forgotten begins without a wait."""
 
@@ -41,8 +41,9 @@ class _Crowd:
 class Crowds(Generic[K]):
     """The writers of many places; at each, one waits for the others at a time."""
 
-    def __init__(self, wait: CompanyWait, enough: int) -> None:
-        """No more than `enough` are waited for."""
+    def __init__(self, wait: CompanyWait, enough: int, *, pause_ms_max: float = math.inf) -> None:
+        """No more than `enough` are waited for; a part of a wait is no longer than `pause_ms_max`."""
+        self._pause_ms_max = pause_ms_max
         self._wait = wait
         self._enough = enough
         self._crowds: LruCache[K, _Crowd] = LruCache(PLACES_MAX)
@@ -84,8 +85,10 @@ class Crowds(Generic[K]):
         if is_behind_others:
             expected -= crowd.inside - len(waiting)
         if expected > 1 and (crowd.inside > 1 or asyncio.get_running_loop().time() - crowd.left_s < MET_MS / 1_000):
-            pause_ms = await self._wait.begin_known_ms() / PAUSES
-            for _ in range(PAUSES if pause_ms else 0):
+            wait_ms = await self._wait.begin_known_ms()
+            now_s, pause_ms = asyncio.get_running_loop().time, min(wait_ms / PAUSES, self._pause_ms_max)
+            last_s = now_s() + (wait_ms - pause_ms / 2) / 1_000
+            while now_s() < last_s:
                 before = len(waiting)
                 if before >= expected:
                     break

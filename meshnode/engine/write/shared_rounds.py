@@ -45,6 +45,8 @@ ROUND_BYTES_MAX: Final = 8 << 20
 TURNS: Final = 25
 GATHER_MS_MAX: Final = 60
 """How long writes that have met wait for more (`base/crowds.py`): those that the last round answered are on their way back."""
+PAUSE_MS_MAX: Final = 4
+"""How long a leader with nothing to do waits for the next of them: all who are there wait with it."""
 WAITING_MAX: Final = 1_000
 """Most writes that wait for one repository; each holds at most `SMALL_BYTES_MAX`, inflated a megabyte."""
 
@@ -91,7 +93,9 @@ class SharedRounds:
         self._writer = writer
         self._waiting: dict[ReplicaKey, list[SmallWrite]] = {}
         """Writes that wait for their round, for each repository that somebody is at work on."""
-        self._crowds: Crowds[ReplicaKey] = Crowds(CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX), WRITES_MAX)
+        self._crowds: Crowds[ReplicaKey] = Crowds(
+            CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX), WRITES_MAX, pause_ms_max=PAUSE_MS_MAX
+        )
         self.at_git: Final = PackAdmission(limits)
         """Places for small packs that git has to look at: they came in without one."""
 

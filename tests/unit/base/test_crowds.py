@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from meshnode.base.company import MET_MS, CompanyWait
 from meshnode.base.crowds import PAUSES, Crowds
 from tests.sim.virtual_time import run_virtual
@@ -82,6 +84,17 @@ def test_slow_writers_are_not_waited_for_beyond_the_limit() -> None:
 def test_the_wait_ends_when_nobody_has_come_for_a_part_of_it() -> None:
     assert rounds(5, 3)[1] == (3, 2 * PAUSE_MS)
     assert rounds(5, 5, apart_ms=PAUSE_MS + 1)[1] == (1, PAUSE_MS)
+
+
+@pytest.mark.parametrize(("writers", "apart_ms", "ending"), [(3, 1, (3, 8)), (8, 3, (8, 21)), (8, 5, (1, 4))])
+def test_shorter_parts_end_a_wait_sooner_only_where_nobody_comes(writers: int, apart_ms: int, ending: tuple) -> None:
+    async def run() -> tuple[int, int]:
+        place = Place()
+        place.crowds = Crowds(place.wait, ENOUGH, pause_ms_max=4)
+        await place.round(8)
+        return await place.round(writers, apart_ms=apart_ms)
+
+    assert run_virtual(run()) == ending
 
 
 def test_a_node_that_stays_busy_waits_to_the_end() -> None:
