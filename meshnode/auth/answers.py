@@ -59,14 +59,23 @@ class Trust:
     _offered_ms: int | None = field(default=None, init=False)
 
     def sign(
-        self, method: str, first: bytes, metadata: Sequence[tuple[str, str]], *, is_read: bool
+        self,
+        method: str,
+        first: bytes,
+        metadata: Sequence[tuple[str, str]],
+        *,
+        is_read: bool,
+        audiences: Sequence[str] = (),
     ) -> tuple[SignedRequest, grpc.aio.Metadata]:
-        """The request's token, and all its metadata."""
+        """The request's token, and all its metadata. `audiences` as of `SignedChannel.unary`."""
         if is_read and self.session is not None:
             seal, jti = self.session.seal_request(self.signer.issuer, method, first, now_ms=self.clock.wall_ms())
             return SignedRequest(seal, jti, session=self.session), grpc.aio.Metadata(*metadata, (AUTHORIZATION, seal))
-        half = self._offer() if is_read and self.has_sessions else None
-        request = self.signer.request_token(audience=self.audience, method=method, first_body=first, half=half)
+        if len(audiences) > 1 and self.audience in audiences:
+            request = self.signer.common_token(audience=self.audience, audiences=audiences, method=method, body=first)
+        else:
+            half = self._offer() if is_read and self.has_sessions else None
+            request = self.signer.request_token(audience=self.audience, method=method, first_body=first, half=half)
         return request, grpc.aio.Metadata(*metadata, (AUTHORIZATION, BEARER + request.token))
 
     def _offer(self) -> Half | None:

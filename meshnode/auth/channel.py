@@ -129,17 +129,19 @@ class SignedChannel:
         timeout_ms: int,
         metadata: Sequence[tuple[str, str]] = (),
         is_read: bool = False,
+        audiences: Sequence[str] = (),
     ) -> bytes:
         """Call `method` ("/mesh.v1.RefService/ListRefs") with one message; its answer.
 
-        `is_read` says that the method changes nothing, so that it may go under a session.
+        `is_read` says that the method changes nothing, so that it may go under a session. `audiences`: all nodes that this node
+        calls with the same `body` just now; one token does for them.
 
         Raises:
             CallFailed: an error status, no way there, deadline over, or an answer that is not the peer's.
         """
         check_timeout(timeout_ms)
         if not is_read:
-            return await self._ask(method, body, timeout_ms, metadata, is_read=False)
+            return await self._ask(method, body, timeout_ms, metadata, is_read=False, audiences=audiences)
         expires_ms = self._clock.monotonic_ms() + timeout_ms
         try:
             return await self._ask(method, body, timeout_ms, metadata, is_read=True)
@@ -148,9 +150,16 @@ class SignedChannel:
             return await self._ask(method, body, left_ms, metadata, is_read=False)
 
     async def _ask(
-        self, method: str, body: bytes, timeout_ms: int, metadata: Sequence[tuple[str, str]], *, is_read: bool
+        self,
+        method: str,
+        body: bytes,
+        timeout_ms: int,
+        metadata: Sequence[tuple[str, str]],
+        *,
+        is_read: bool,
+        audiences: Sequence[str] = (),
     ) -> bytes:
-        signed, all_metadata = self._trust.sign(method, body, metadata, is_read=is_read)
+        signed, all_metadata = self._trust.sign(method, body, metadata, is_read=is_read, audiences=audiences)
         open_call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channel.unary_unary(method)
         try:
             call = open_call(body, timeout=timeout_ms / 1000, metadata=all_metadata)

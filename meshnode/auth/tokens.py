@@ -8,13 +8,14 @@
       session  an application's half of a session, where it wants one for its reads (`auth/sessions.py`)
 
 Rule: nodes name method and body always; applications may leave them out where the settings say so (grpcurl). A
-token of a mutating call is good once. The answer's token is in `auth/responses.py`.
+token of a mutating call is good once; a node's, once at each node that it names. The answer's token is in `auth/responses.py`.
 Source: design in docs/adr/0004-signed-both-ways.md; RFC 7519, RFC 8725.
 """
 
 from __future__ import annotations
 
 from base64 import urlsafe_b64encode
+from collections.abc import Sequence
 from dataclasses import replace
 from secrets import token_bytes
 from typing import Final, Protocol
@@ -112,6 +113,10 @@ class VerifiedRequest:
     audiences: tuple[str, ...] = ()
     """Whom the token is for: node ids, or the cluster's id; none where the request was sealed."""
 
+    def is_good_elsewhere(self, own: str) -> bool:
+        """Whether another node might take it too, against the signer's will: a node names several only where it calls them all."""
+        return own not in self.audiences or (len(self.audiences) > 1 and self.caller.kind is not CallerKind.NODE)
+
     def check_body(self, body: bytes) -> None:
         """Check the only or first message of a request whose token was verified before it came.
 
@@ -120,6 +125,17 @@ class VerifiedRequest:
         """
         if self.body_digest is not None and digest(body) != self.body_digest:
             raise Unauthenticated("request body is not the one that was signed", caller=self.caller.issuer)
+
+
+@dataclass(frozen=True, slots=True)
+class _Common:
+    """A request that goes to several nodes."""
+
+    method: str
+    body: bytes
+    signed: SignedRequest
+    left: set[str]
+    """Those that it has not gone to."""
 
 
 class UnknownKey(Unauthenticated):
@@ -138,14 +154,14 @@ class TokenSigner:
         self.issuer = issuer
         self._encoder = JwtEncoder(key)
         self._clock = clock
-        self._last = b"", digest(b"")
+        self._common: _Common | None = None
 
     def use_key(self, key: PrivateKey) -> None:
         """Sign with another key from now on."""
         self._encoder = JwtEncoder(key)
 
     def request_token(
-        self, *, audience: str, method: str, first_body: bytes | None, half: Half | None = None
+        self, *, audience: str | Sequence[str], method: str, first_body: bytes | None, half: Half | None = None
     ) -> SignedRequest:
         """Sign a request; takes 250 to 700 microseconds.
 
@@ -163,19 +179,22 @@ class TokenSigner:
         }
         if method:
             claims["sub"] = method
-        body_digest = None if first_body is None else self._digest_of(first_body)
+        body_digest = None if first_body is None else digest(first_body)
         if body_digest is not None:
             claims["body"] = body_digest
         if half is not None:
             claims["session"] = half.public
         return SignedRequest(self._encoder.encode(claims), jti, half=half, body_digest=body_digest)
 
-    def _digest_of(self, body: bytes) -> str:
-        """A round goes to several nodes as one object, which is hashed once."""
-        last = self._last
-        if last[0] is not body:
-            last = self._last = body, digest(body)
-        return last[1]
+    def common_token(self, *, audience: str, audiences: Sequence[str], method: str, body: bytes) -> SignedRequest:
+        """The token for one of `audiences`, which all get this very object as their request: it is signed once, for all of them."""
+        common = self._common
+        if common is None or common.body is not body or common.method != method or audience not in common.left:
+            signed = self.request_token(audience=list(audiences), method=method, first_body=body)
+            common = _Common(method, body, signed, set(audiences))
+        common.left.remove(audience)
+        self._common = common if common.left else None
+        return common.signed
 
 
 class RequestVerifier:

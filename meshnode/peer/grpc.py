@@ -200,12 +200,19 @@ class GrpcPeers:
                 yield data
 
     async def forward_unary(
-        self, node: NodeId, method: str, body: bytes, metadata: Sequence[tuple[str, str]], *, timeout_ms: int
+        self,
+        node: NodeId,
+        method: str,
+        body: bytes,
+        metadata: Sequence[tuple[str, str]],
+        *,
+        timeout_ms: int,
+        audiences: Sequence[NodeId] = (),
     ) -> bytes:
         """Hand a unary call to `node`; its answer's bytes. Raises what it raised, or PeerUnavailable."""
         channel = await self._channels.to(node)
         try:
-            return await channel.unary(method, body, timeout_ms=timeout_ms, metadata=metadata)
+            return await channel.unary(method, body, timeout_ms=timeout_ms, metadata=metadata, audiences=audiences)
         except CallFailed as failed:
             raise error_from_call(failed, node) from failed
 
@@ -253,8 +260,9 @@ class GrpcPeers:
         """Whether every node of the cluster knows what `_whole` sends."""
         return self._membership.settings().allows(SHARED_ROUNDS)
 
-    async def _carry_whole(self, node: NodeId, body: bytes) -> bytes:
-        return await self._unary(node, "PrepareWhole", body, self._timeouts.call_ms)
+    async def _carry_whole(self, node: NodeId, body: bytes, nodes: Sequence[NodeId]) -> bytes:
+        method, time_ms = _SERVICE + "PrepareWhole", self._timeouts.call_ms
+        return await self.forward_unary(node, method, body, request_metadata(), timeout_ms=time_ms, audiences=nodes)
 
     async def _unary(self, node: NodeId, name: str, body: bytes, timeout_ms: int) -> bytes:
         return await self.forward_unary(node, _SERVICE + name, body, request_metadata(), timeout_ms=timeout_ms)

@@ -42,7 +42,13 @@ class Channel(Protocol):
         ...
 
     async def unary(
-        self, method: str, body: bytes, *, timeout_ms: int, metadata: Sequence[tuple[str, str]] = ()
+        self,
+        method: str,
+        body: bytes,
+        *,
+        timeout_ms: int,
+        metadata: Sequence[tuple[str, str]] = (),
+        audiences: Sequence[str] = (),
     ) -> bytes:
         """Call with one message. Raises CallFailed."""
         ...
@@ -92,13 +98,21 @@ class WatchedChannel:
         return self._channel.is_broken
 
     async def unary(
-        self, method: str, body: bytes, *, timeout_ms: int, metadata: Sequence[tuple[str, str]] = ()
+        self,
+        method: str,
+        body: bytes,
+        *,
+        timeout_ms: int,
+        metadata: Sequence[tuple[str, str]] = (),
+        audiences: Sequence[str] = (),
     ) -> bytes:
         """Call with one message. Raises CallFailed, also where the node falls silent."""
         self._unary += 1
         self._keep_watch()
         try:
-            answer = await self._channel.unary(method, body, timeout_ms=timeout_ms, metadata=metadata)
+            answer = await self._channel.unary(
+                method, body, timeout_ms=timeout_ms, metadata=metadata, audiences=audiences
+            )
         finally:
             self._unary -= 1
         self._answers += 1

@@ -51,8 +51,8 @@ IN_A_ROW_MS: Final = 300
 REPOSITORIES_MAX: Final = 10_000
 """Repositories whose last rounds are remembered, to tell whether another one is likely to follow."""
 
-Call = Callable[[NodeId, bytes], Awaitable[bytes]]
-"""Sends a `PrepareWholeRequest`, gives the response. Raises MeshError."""
+Call = Callable[[NodeId, bytes, Sequence[NodeId]], Awaitable[bytes]]
+"""Sends a `PrepareWholeRequest` to one of the nodes that all get the same; gives the response. Raises MeshError."""
 
 
 def _future() -> asyncio.Future[Any]:
@@ -80,6 +80,29 @@ class _Published:
     def message(self) -> pb.CommitRequest:
         """The word itself; most of it is never said."""
         return pb.CommitRequest(key=key_message(self.key), round_id=self.round_id, generation=self.generation)
+
+
+@dataclass(eq=False, slots=True)
+class _Request:
+    """The message of a call. The same one mostly goes to the next node in the same turn of the loop."""
+
+    rounds: Sequence[_Round]
+    told: Sequence[_Published]
+    nodes: list[NodeId] = field(default_factory=list)
+    body: bytes | None = None
+    """There when the first call has begun; no node is added then."""
+
+    def says_the_same(self, other: _Request) -> bool:
+        """Whether one message does for both."""
+        are_same_rounds = [id(one.stage) for one in self.rounds] == [id(one.stage) for one in other.rounds]
+        return are_same_rounds and [one.round_id for one in self.told] == [one.round_id for one in other.told]
+
+    def seal(self) -> bytes:
+        """Its bytes, the same object for each node."""
+        if self.body is None:
+            rounds, told = [one.message for one in self.rounds], [one.message() for one in self.told]
+            self.body = pb.PrepareWholeRequest(rounds=rounds, published=told).SerializeToString()
+        return self.body
 
 
 @dataclass(eq=False, slots=True)
@@ -134,8 +157,7 @@ class WholeRounds:
         self.gathering: Final = Gathering(self._let_go)
         self._newest: _Round | None = None
         """A round goes to one node right after the other, in the same message."""
-        self._sent: tuple[object, bytes] | None = None
-        """What the last call of this turn has brought, and its message."""
+        self._unsealed: _Request | None = None
         self._last: LruCache[RepositoryId, tuple[RoundId, float, bool]] = LruCache(REPOSITORIES_MAX)
         """The last round of each repository, when it went out, and whether it followed soon after the one before."""
 
@@ -176,7 +198,7 @@ class WholeRounds:
         request = pb.PrepareWholeRequest(rounds=[round_.message], alone=True).SerializeToString()
         try:
             while not round_.vote.done():
-                (result,) = _results(node, await self._call(node, request), 1)
+                (result,) = _results(node, await self._call(node, request, [node]), 1)
                 if result is not None:
                     _end(round_.vote, result)
         except MeshError as error:
@@ -218,7 +240,8 @@ class WholeRounds:
         del line.rounds[: len(rounds)], line.published[: len(published)]
         if not line.published:
             line.end_wait()
-        call = asyncio.create_task(self._carry(node, rounds, published), name=f"whole-rounds-{node}")
+        request = self._request_of(node, rounds, published)
+        call = asyncio.create_task(self._carry(node, request, rounds, published), name=f"whole-rounds-{node}")
         line.calls.add(call)
         if rounds:
             line.awaited = call
@@ -241,25 +264,22 @@ class WholeRounds:
             line.awaited = None
         self._send(node, line)
 
-    def _request_of(self, rounds: Sequence[_Round], published: Sequence[_Published]) -> bytes:
-        """The message of a call. The same one mostly goes to the next node in the same turn of the loop."""
+    def _request_of(self, node: NodeId, rounds: Sequence[_Round], published: Sequence[_Published]) -> _Request:
         bases = {round_.stage.round.base_round_id for round_ in rounds}
-        told = [one for one in published if one.round_id not in bases]
-        content = [round_.stage for round_ in rounds], [one.round_id for one in told]
-        if self._sent is None or self._sent[0] != content:
-            request = pb.PrepareWholeRequest(
-                rounds=[round_.message for round_ in rounds], published=[one.message() for one in told]
-            )
-            self._sent = content, request.SerializeToString()
-            asyncio.get_running_loop().call_soon(self._forget_sent)
-        return self._sent[1]
+        request, last = _Request(rounds, [one for one in published if one.round_id not in bases]), self._unsealed
+        if last is not None and node not in last.nodes and last.says_the_same(request):
+            request = last
+        request.nodes.append(node)
+        self._unsealed = request
+        return request
 
-    def _forget_sent(self) -> None:
-        self._sent = None
-
-    async def _carry(self, node: NodeId, rounds: Sequence[_Round], published: Sequence[_Published]) -> None:
+    async def _carry(
+        self, node: NodeId, request: _Request, rounds: Sequence[_Round], published: Sequence[_Published]
+    ) -> None:
+        if self._unsealed is request:
+            self._unsealed = None
         try:
-            answer = await self._call(node, self._request_of(rounds, published))
+            answer = await self._call(node, request.seal(), request.nodes)
             for round_, result in zip(rounds, _results(node, answer, len(rounds)), strict=True):
                 if result is None:
                     self._ask_again(node, round_)

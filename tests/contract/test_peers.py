@@ -370,7 +370,7 @@ async def test_answer_that_is_no_message_counts_as_no_answer() -> None:
         is_broken = False
 
         async def unary(
-            self, method: str, body: bytes, *, timeout_ms: int, metadata: Sequence[tuple[str, str]] = ()
+            self, method: str, body: bytes, *, timeout_ms: int, metadata: Sequence[tuple[str, str]] = (), **_: object
         ) -> bytes:
             assert method.startswith("/mesh.v1.ReplicationService/")
             assert timeout_ms > len(metadata) == 0 < len(body)

@@ -188,7 +188,7 @@ class _Exchange:
             self._pipeline.on_node(NodeId(self.caller.name))
         check_role(self.caller, self._method)
         verified = self._verified
-        if self._method.is_replay_refused and verified is not None and verified.audiences != (self._pipeline.own,):
+        if self._method.is_replay_refused and verified is not None and verified.is_good_elsewhere(self._pipeline.own):
             await self._pipeline.spent.spend(verified.caller.issuer, verified.jti)
 
     def _verify(self, body: bytes | None) -> None:

@@ -3,8 +3,8 @@
     token for this node      the node's own memory is enough (`auth/replay.py`)
     token for the cluster    that, and a key in the catalog, which only one node can make
 
-The keys are bound to leases, so they go by themselves once no node would take the token any more. Programs of this project sign for
-one node each time and never come here; tokens made by hand do.
+The keys are bound to leases, so they go by themselves once no node would take the token any more. Programs of this project name the
+nodes that they call and never come here; tokens made by hand do.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ class Dialled:
     is_closed: bool = False
 
     async def unary(
-        self, method: str, body: bytes, *, timeout_ms: int, metadata: Sequence[tuple[str, str]] = ()
+        self, method: str, body: bytes, *, timeout_ms: int, metadata: Sequence[tuple[str, str]] = (), **_: object
     ) -> bytes:
         raise NotImplementedError
 

@@ -21,7 +21,7 @@ def write(writers, turn_s):
     """Each writer has both nodes vote, again and again, on a loop whose turns take so long: calls, and the waits for votes."""
     calls, waits = Counter(), []
 
-    async def call(node, body):
+    async def call(node, body, _nodes):
         calls[node] += 1
         await asyncio.sleep(CALL_S[node])
         results = [result_message(GRANTED) for _ in pb.PrepareWholeRequest.FromString(body).rounds]

@@ -25,8 +25,8 @@ class Node:
         self.answers = asyncio.Queue()
         self.is_quick = False
 
-    async def call(self, node, body):
-        assert node == N2
+    async def call(self, node, body, nodes):
+        assert [node] == nodes == [N2]
         request = pb.PrepareWholeRequest.FromString(body)
         self.requests.append(request)
         results = [GRANTED] * len(request.rounds) if self.is_quick else await self.answers.get()
@@ -54,6 +54,21 @@ async def test_rounds_that_wait_for_a_busy_node_share_the_next_call():
     node.answers.put_nowait([GRANTED] * 5)
     assert await asyncio.gather(*waiting) == [GRANTED] * 6
     assert [len(request.rounds) for request in node.requests] == [1, 5]
+
+
+async def test_nodes_share_a_request_only_where_they_are_to_get_the_same():
+    calls = []
+
+    async def call(node, body, nodes):
+        calls.append((node, list(nodes), body))
+        return await quick.call(N2, body, [N2])
+
+    quick, rounds, first = Node(), WholeRounds(call), stage(1)
+    quick.is_quick = True
+    await asyncio.gather(rounds.prepare("n2", first), rounds.prepare("n3", first), rounds.prepare("n4", stage(2)))
+    await rounds.prepare("n5", first)
+    assert [nodes for _, nodes, _ in calls] == [["n2", "n3"], ["n2", "n3"], ["n4"], ["n5"]]
+    assert calls[0][2] is calls[1][2]
 
 
 async def test_each_round_of_a_call_has_its_own_end():
@@ -188,9 +203,9 @@ def test_a_node_whose_calls_all_take_long_gets_fewer_and_fuller_ones():
         node = Node()
         node.is_quick = True
 
-        async def call(name, body):
+        async def call(*arguments):
             await asyncio.sleep(0.25)
-            return await node.call(name, body)
+            return await node.call(*arguments)
 
         rounds = WholeRounds(call)
         votes = []

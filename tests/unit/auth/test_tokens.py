@@ -51,6 +51,34 @@ def test_node_is_believed_by_its_signature(audience: str) -> None:
     assert verified.caller.role is Role.ADMINISTRATOR
 
 
+def test_one_token_does_once_for_each_node_that_gets_the_same_request() -> None:
+    clock = StillClock()
+    signer = node_signer("n1", clock)
+
+    def token(audience: str, body: bytes = BODY, method: str = METHOD) -> str:
+        return signer.common_token(audience=audience, audiences=["n2", "n3"], method=method, body=body).token
+
+    common = token("n3")
+    assert token("n2") == common
+    assert token("n2") != token("n2"), "a node that is called again would refuse it"
+    assert token("n2") != token("n3", body=b"another")
+    assert token("n2") != token("n3", method="/mesh.v1.RefService/Other")
+    checker = verifier(clock)
+    assert not check(checker, common, is_mutating=True).is_good_elsewhere("n2")
+    with pytest.raises(Unauthenticated, match="used"):
+        check(checker, common, is_mutating=True)
+
+
+@pytest.mark.parametrize(
+    ("is_node", "audience"), [(True, CLUSTER), (False, CLUSTER), (False, ["n2", "n3"])], ids=["node", "app", "list"]
+)
+def test_other_tokens_that_several_nodes_take_are_good_once_in_all(audience: Any, *, is_node: bool) -> None:
+    clock = StillClock()
+    signer = node_signer("n1", clock) if is_node else application_signer("web", clock)
+    signed = signer.request_token(audience=audience, method=METHOD, first_body=BODY)
+    assert check(verifier(clock), signed.token).is_good_elsewhere("n2")
+
+
 def test_application_is_believed_with_its_role() -> None:
     clock = StillClock()
     signed = application_signer("reader", clock).request_token(audience="n2", method=METHOD, first_body=BODY)
