@@ -98,6 +98,8 @@ class ObjectCache:
             data = young.contents.get(info.oid)
             if data is not None:
                 return RawObject(info, data)
+        elif (old := self._old.get(source)) is None or name not in old.infos:
+            return None
         return self.contents(source, [name])[0]
 
     def keep(self, source: Source, name: str, info: ObjectInfo, data: bytes | None) -> None:

@@ -119,7 +119,7 @@ class GitPackStore:
         state = await self._replicas.load_state(key)
         if self._objects is None or state is None:
             return None
-        around = ReplicaSurroundings(key, self._replicas, self._objects, self._objects.memory(key))
+        around = ReplicaSurroundings(key, self._replicas, self._objects, self._objects.memory(key), self._foreign)
         if not data or data == empty_pack(state.object_format):
             if catch_up is not None:
                 await catch_up()
@@ -127,8 +127,6 @@ class GitPackStore:
         push = await GitSmallPush.read(around, data, state.object_format, tips, commits, catch_up=catch_up)
         if push is not None:
             self._small[key, round_id] = push
-            if push.edited:
-                self._foreign.expect_deltas(key)
         return push
 
     async def read_first(
@@ -158,9 +156,8 @@ class GitPackStore:
         self._foreign.expect_pushes(key)
 
     def note_applied(self, key: ReplicaKey, round_id: RoundId) -> None:
-        """Keep those of a round now, where that is wanted."""
-        if self._objects is not None and (bases := self._foreign.take(key, round_id)):
-            self._objects.keep(key, bases)
+        """Let the next pushes stand on those of a round, where that is wanted."""
+        self._foreign.note_applied(key, round_id)
 
     async def pack_objects(
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]

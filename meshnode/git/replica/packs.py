@@ -14,7 +14,7 @@ import zlib
 from array import array
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Container, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from itertools import chain, pairwise
@@ -81,13 +81,22 @@ class PackFile:
             TooLarge: it, or what it is a delta on, is longer than `bytes_max`.
             Corrupt: the pack does not hold it, or not what it is a delta on, or is damaged.
         """
+        return self.read_with_kind(oid, bytes_max=bytes_max)[1]
+
+    def read_with_kind(self, oid: ObjectId, *, bytes_max: int) -> tuple[str, bytes]:
+        """`kind_of` and `read` at once."""
         entries = self._chain(oid)
         if not entries:
             raise Corrupt("pack lacks an object", oid=oid)
-        data = self._inflate(entries.pop(), bytes_max)
+        whole = entries.pop()
+        data = self._inflate(whole, bytes_max)
         for delta in reversed(entries):
             data = apply_delta(data, self._inflate(delta, bytes_max), bytes_max=bytes_max)
-        return data
+        return KINDS[whole.kind], data
+
+    def names(self) -> tuple[bytes, ...]:
+        """The raw ids of a small pack's objects, in the order of its index."""
+        return struct.unpack_from(f"{self._hash_bytes}s" * self.count, self._index, _NAMES)
 
     def offsets(self) -> array[int]:
         """Where the entries begin, in order."""
@@ -111,28 +120,15 @@ class PackFile:
         """
         length, count, index, pack = self._hash_bytes, self.count, self._index, self._pack
         told = struct.unpack_from(f">{2 * count}I", index, _NAMES + count * length)
-        names = struct.unpack_from(f"{length}s" * count, index, _NAMES)
         if not count:
             return {}
-        starts, checksums, names = zip(*sorted(zip(told[count:], told, names, strict=False)), strict=True)
+        starts, checksums, names = zip(*sorted(zip(told[count:], told, self.names(), strict=False)), strict=True)
         entries = list(map(pack.__getitem__, map(slice, starts, (*starts[1:], len(pack) - length))))
         if tuple(map(zlib.crc32, entries)) != checksums:
             raise Corrupt("pack has a damaged entry")
         if max(bytes(map(pack.__getitem__, starts)).translate(_IS_DELTA)):
             return None
         return dict(zip(names, zip(checksums, entries, strict=True), strict=True))
-
-    def whole_objects(self, kinds: Container[str], *, bytes_max: int) -> list[tuple[ObjectId, str, bytes]]:
-        """Id, kind and content of the objects of some kinds in a small pack, but for deltas. Raises Corrupt; TooLarge: together."""
-        length, count, found = self._hash_bytes, self.count, []
-        names = struct.unpack_from(f"{length}s" * count, self._index, _NAMES)
-        starts = struct.unpack_from(f">{count}I", self._index, _NAMES + count * (length + 4))
-        for name, start in zip(names, starts, strict=True):
-            if (kind := KINDS.get(self._pack[start] >> 4 & 7, "")) in kinds:
-                content = self._inflate(self._entry(start), bytes_max)
-                bytes_max -= len(content)
-                found.append((ObjectId(name.hex()), kind, content))
-        return found
 
     def largest_among(self, offsets: array[int], *, stored_bytes_min: int) -> int:
         """The largest inflated size of the entries that take so much of the pack; `offsets` are all, in order."""
@@ -323,15 +319,22 @@ def open_pack(pack: Place, index: Place, hash_bytes: int) -> Iterator[PackFile]:
                 data.close()
 
 
-@contextmanager
-def open_pack_of(pack: mmap.mmap | bytes, index: mmap.mmap | bytes, hash_bytes: int) -> Iterator[PackFile]:
+class open_pack_of:  # noqa: N801 - used as a function is, a dozen times for a write
     """`open_pack` of what the two files hold."""
-    if index[:8] != _MAGIC:
-        raise Corrupt("pack index has an unknown version")
-    try:
-        yield PackFile(pack, index, hash_bytes)
-    except (ValueError, IndexError, struct.error) as error:
-        raise Corrupt("pack or index is cut short") from error
+
+    def __init__(self, pack: mmap.mmap | bytes, index: mmap.mmap | bytes, hash_bytes: int) -> None:
+        self._files = pack, index, hash_bytes
+
+    def __enter__(self) -> PackFile:
+        if self._files[1][:8] != _MAGIC:
+            raise Corrupt("pack index has an unknown version")
+        if len(self._files[1]) < _NAMES:
+            raise Corrupt("pack or index is cut short")
+        return PackFile(*self._files)
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if isinstance(error, (ValueError, IndexError, struct.error)):
+            raise Corrupt("pack or index is cut short") from error
 
 
 def _read_or_map(path: Place) -> mmap.mmap | bytes:

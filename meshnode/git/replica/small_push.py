@@ -17,6 +17,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import ObjectId
 from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
+from meshnode.git.replica.foreign_bases import ForeignBases
 from meshnode.git.replica.in_memory_connectivity import Brought, find_footing_of
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tree, split_tree
@@ -52,6 +53,7 @@ class ReplicaSurroundings:
     objects: Objects
     memory: Callable[[ObjectId], RawObject | None]
     """`Objects.memory`, for as long as the push takes: that an object is there is concluded from references alone."""
+    foreign: ForeignBases
 
     async def references(self) -> frozenset[str] | None:
         """The ids that its references hold."""
@@ -59,11 +61,15 @@ class ReplicaSurroundings:
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
         """Some of its objects. Those that the last pushes brought are in memory, and mostly no others are wanted."""
-        found = list(map(self.memory, oids))
-        if None not in found and sum([len(raw.data) for raw in found if raw is not None]) <= bytes_max:
-            return found
-        await self.replicas.load(self.key)
-        return await self.objects.read(self.key, oids, bytes_max=bytes_max)
+        found: list[RawObject | None] = []
+        room = bytes_max
+        for oid in oids:
+            raw = self.memory(oid) or self.foreign.find(self.key, oid)
+            if raw is None or (room := room - len(raw.data)) < 0:
+                await self.replicas.load(self.key)
+                return await self.objects.read(self.key, oids, bytes_max=bytes_max)
+            found.append(raw)
+        return found
 
 
 class NoSurroundings:
@@ -88,7 +94,7 @@ class GitSmallPush:
         self._around = around
         self._tips = tips
         self._brought = brought
-        self.edited: Final[Collection[ObjectId]] = pack.edited
+        self._edited: Final[Collection[ObjectId]] = pack.edited
         self._footing: frozenset[str] = frozenset()
         self.pack_id: Final = pack.pack_id
         self.size_bytes: Final = size_bytes
@@ -143,7 +149,7 @@ class GitSmallPush:
         return [
             RawObject(ObjectInfo(oid, _KINDS[one.kind], len(one.content)), one.content)
             for oid, one in self.objects.items()
-            if one.kind != "blob" or oid in self.edited
+            if one.kind != "blob" or oid in self._edited
         ]
 
     def _parents(self, oid: ObjectId) -> list[ObjectId]:

@@ -5,15 +5,18 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from pathlib import Path
+from random import Random
+from unittest.mock import patch
 
 import pytest
 
+from meshnode.base.errors import MeshError
 from meshnode.base.ids import HEAD, ObjectId, RefName, RoundId, symbolic
 from meshnode.core.round import Round, WriteKind
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
-from meshnode.git.replica.foreign_bases import ROUNDS
+from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, ROUNDS, ForeignBases
 from meshnode.git.replica.pack_parser import format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import KINDS
@@ -173,20 +176,42 @@ async def vote_on_foreign(replica: Replica, parent: GitObject, text: bytes) -> t
     return round_, tip, root
 
 
-async def test_trees_of_rounds_that_others_lead_are_in_memory_for_a_while_after_a_push(replica: Replica) -> None:
+async def is_checked_in_memory(replica: Replica, tip: GitObject, root: GitObject, text: bytes) -> bool:
+    """Whether a push of deltas on such a round, whose file has `text`, is checked without a question to git."""
+    edited = make_file(text + b", edited")
+    after = make_tree({**FILES, "a": edited})
+    with patch.object(replica.objects, "read", side_effect=MeshError("git was asked")):
+        push = await replica.read(
+            make_commit(tip.oid, "next", after), Delta(root, after), Delta(make_file(text), edited)
+        )
+    return push is not None
+
+
+async def test_rounds_that_others_lead_are_in_memory_for_a_while_after_a_push(replica: Replica) -> None:
     tip, kept = FIRST, []
     for number in range(ROUNDS + 2):
         if number == 1:
             replica.stores.packs.expect_pushes(KEY)
         round_, tip, root = await vote_on_foreign(replica, tip, b"%d" % number)
-        assert replica.objects.memory(KEY)(tip.oid) is None, "not before it is published"
         await replica.stores.store.apply(replica.writes.publish(round_))
+        assert not await is_checked_in_memory(replica, tip, root, b"%d" % number), "a vote alone shows nothing"
         replica.stores.packs.note_applied(KEY, round_.round_id)
-        found = [replica.objects.memory(KEY)(one.oid) for one in (tip, root)]
-        kept.append(
-            [raw and (raw.info.kind.value, raw.data) for raw in found] == [("commit", tip.body), ("tree", root.body)]
-        )
+        kept.append(await is_checked_in_memory(replica, tip, root, b"%d" % number))
     assert kept == [False, *[True] * ROUNDS, False]
+
+
+def test_packs_of_others_go_when_two_generations_have_come_and_are_found_in_their_own_replica_only() -> None:
+    bases, files = (
+        ForeignBases(),
+        [make_file(Random(number).randbytes(GENERATION_BYTES_MAX // 32)) for number in range(70)],
+    )
+    for number, one in enumerate(files):
+        bases.expect_pushes(KEY)
+        bases.offer(KEY, f"{number}", write_pack({one.oid: format_entry("blob", one.body)}, "sha1"))
+        bases.note_applied(KEY, f"{number}")
+    assert [bases.find(KEY, one.oid) is not None for one in files] == [False] * 32 + [True] * 38
+    assert bases.find(KEY, files[32].oid).data == files[32].body
+    assert bases.find(KEY._replace(repository="f" * 32), files[-1].oid) is None
 
 
 async def read_edit(replica: Replica) -> tuple[SmallPush, GitObject, GitObject]:
@@ -206,16 +231,3 @@ async def test_a_file_that_came_as_a_delta_stays_in_memory_for_its_next_edit(rep
     assert recall(edited.oid) is None
     replica.stores.packs.note_written(KEY, [push])
     assert (recall(edited.oid).data, recall(added.oid)) == (edited.body, None)
-
-
-@pytest.mark.parametrize("has_deltas", [False, True])
-async def test_files_of_rounds_that_others_lead_are_read_only_where_pushes_have_deltas(
-    replica: Replica, has_deltas
-) -> None:
-    replica.stores.packs.expect_pushes(KEY)
-    if has_deltas:
-        await read_edit(replica)
-    round_, _, _ = await vote_on_foreign(replica, FIRST, b"theirs")
-    await replica.stores.store.apply(replica.writes.publish(round_))
-    replica.stores.packs.note_applied(KEY, round_.round_id)
-    assert (replica.objects.memory(KEY)(make_file(b"theirs").oid) is not None) == has_deltas
