@@ -76,9 +76,11 @@ def check_ttl(ttl_ms: int) -> None:
 
 
 def _check_key(key: str) -> None:
+    if 0 < len(key) <= KEY_BYTES_MAX and key.isascii() and "\0" not in key:
+        return
     if not key or "\0" in key or len(key.encode(errors="surrogatepass")) > KEY_BYTES_MAX or not _is_utf8(key):
         raise InvalidRequest("a key is 1 to 1024 bytes of UTF-8 without NUL", key=ascii(key[:100]))
 
 
 def _is_utf8(key: str) -> bool:
-    return key.isascii() or not any("\ud800" <= character <= "\udfff" for character in key)
+    return not any("\ud800" <= character <= "\udfff" for character in key)

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Final
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from typing import Any, Final
 
 from meshnode.base.errors import CatalogUnavailable, MeshError
 from meshnode.base.ids import NodeId, PartitionId, RepositoryId
@@ -534,8 +534,8 @@ class NodeEngine:
         """Cancel what is left and wait for its end."""
         await self.supervisor.close()
 
-    async def _make_ready(self, key: ReplicaKey) -> None:
-        await self.first_use.ready(key)
+    def _make_ready(self, key: ReplicaKey) -> Coroutine[Any, Any, None]:
+        return self.first_use.ready(key)
 
     def _on_new(self, key: ReplicaKey) -> None:
         self.first_use.note_new(key)

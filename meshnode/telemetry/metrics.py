@@ -56,12 +56,12 @@ METHODS_MAX: Final = 200
 
 
 class _Histogram(Histogram):
-    """Finds its bucket by halving, where the library walks them: a write is timed nine times."""
+    """Finds its bucket by halving, where the library walks them, and adds without a lock: a write is timed nine times, on the loop."""
 
     def observe(self, amount: float, exemplar: dict[str, str] | None = None) -> None:
         del exemplar
-        self._sum.inc(amount)
-        self._buckets[bisect_left(self._upper_bounds, amount)].inc(1)
+        self._sum._value += amount  # noqa: SLF001
+        self._buckets[bisect_left(self._upper_bounds, amount)]._value += 1  # noqa: SLF001
 
 
 class _Timed:

@@ -12,8 +12,8 @@ costs a second get, never a wrong answer.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import Final, TypeAlias
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
+from typing import Any, Final, TypeAlias
 
 from meshnode.base.errors import Corrupt, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import PartitionId, RepositoryId, RepositoryName, parse_repository_id
@@ -228,9 +228,9 @@ class Records:
             await self.learn(record)
         return record
 
-    async def read(self, key: ReplicaKey) -> RecordAt:
+    def read(self, key: ReplicaKey) -> Coroutine[Any, Any, RecordAt]:
         """Record and partition of a repository at one revision, fresh; with no record, the partition it would live in."""
-        return await self.read_at(key.repository, self.partition_of(key))
+        return self.read_at(key.repository, self.partition_of(key))
 
     async def read_at(self, repository: RepositoryId, partition: PartitionId) -> RecordAt:
         """Record and partition at one revision, fresh. `partition` is a guess where there is a record, else it counts."""

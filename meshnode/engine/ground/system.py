@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
 import time
 
@@ -28,7 +29,7 @@ class SystemEntropy:
 
     def new_id(self) -> str:
         """128 random bits in hex."""
-        return secrets.token_hex(16)
+        return os.urandom(16).hex()
 
     def below(self, limit: int) -> int:
         """A number from 0 to limit - 1."""

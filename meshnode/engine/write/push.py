@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Callable, Collection, Mapping
-from typing import Final, ParamSpec, TypeVar
+from collections.abc import Callable, Collection, Coroutine, Mapping
+from typing import Any, Final, ParamSpec, TypeVar
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, MeshError, OutcomeUnknown, ReplicaBehind, is_disk_full
@@ -116,8 +116,8 @@ class PushRun:
                 self.obstacle = error
         return await self._with_all_commands(self._report, unpack_error, refusal, messages)
 
-    async def _with_all_commands(self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        return await in_background(len(self._push.commands), work, *args, **kwargs)
+    def _with_all_commands(self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, T]:
+        return in_background(len(self._push.commands), work, *args, **kwargs)
 
     def _report(self, unpack_error: str, refusal: str, messages: list[str]) -> bytes:
         """How each command ended; `refusal` is the reason for those that have none of their own, "" where they took effect."""

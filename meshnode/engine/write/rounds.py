@@ -101,6 +101,7 @@ class _Run:
         self._config = Compare(config_key(round_.repository), at.config_revision)
         """Condition that the configuration which the round was checked by still holds, whatever is read later."""
         self._events: asyncio.Queue[rules.Event] = asyncio.Queue()
+        self._loop = asyncio.get_running_loop()
         self._timers: list[asyncio.TimerHandle] = []
         self._voting: asyncio.Task[Vote] | None = None
         self._begun_ms = driver.site.clock.monotonic_ms()
@@ -119,8 +120,7 @@ class _Run:
         self._voting = driver.participant.begin_vote(self._round)
         self._voting.add_done_callback(self._take_own_vote)
         try:
-            self._after(prepare_ms, rules.VotingDeadline())
-            self._after(prepare_ms + driver.settings.publish_ms, rules.TimeUp())
+            self._timers.append(self._loop.call_later(prepare_ms / 1000, self._end_voting))
             self._shipment.finish(self._round)
             while True:
                 for effect in self._machine.on(await self._events.get()):
@@ -144,8 +144,12 @@ class _Run:
         else:
             self._events.put_nowait(rules.VoteMissing(own, vote.reason, vote.generation))
 
+    def _end_voting(self) -> None:
+        self._events.put_nowait(rules.VotingDeadline())
+        self._after(self._driver.settings.publish_ms, rules.TimeUp())
+
     def _after(self, duration_ms: int, event: rules.Event) -> None:
-        self._timers.append(asyncio.get_running_loop().call_later(duration_ms / 1000, self._events.put_nowait, event))
+        self._timers.append(self._loop.call_later(duration_ms / 1000, self._events.put_nowait, event))
 
     async def _do(self, effect: rules.Effect) -> None:
         match effect:

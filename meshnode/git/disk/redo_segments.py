@@ -80,6 +80,8 @@ class Segments:
         self._all: tuple[Segment, ...] = ()
         self._current: Segment | None = None
         self._has_spare = False
+        self._has_failed = False
+        """Whether any sync has: each step asks, and mostly none ever does."""
         self._size_bytes = 0
         self._lock = threading.Lock()
         self._step_ended = threading.Condition(self._lock)
@@ -108,7 +110,7 @@ class Segments:
 
     def has_gap(self) -> bool:
         """Whether an entry that was acted on may never be durable. None is taken then, until its file is removed."""
-        return any(segment.has_failed and segment.synced < segment.owed for segment in self._all)
+        return self._has_failed and any(segment.has_failed and segment.synced < segment.owed for segment in self._all)
 
     def enter(self, key: ReplicaKey, files: Sequence[FileState], *, is_lazy: bool = False) -> Step:
         """Append an entry. `closed` waits with its file until the step is left. `is_lazy`: it is acted on without a sync."""
@@ -198,7 +200,7 @@ class Segments:
             try:
                 durable.sync_bytes(segment.descriptor, segment.path)
             except OSError:
-                segment.has_failed = True
+                segment.has_failed = self._has_failed = True
                 raise
             segment.synced = written
 

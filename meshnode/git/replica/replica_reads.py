@@ -5,11 +5,11 @@ from __future__ import annotations
 import hashlib
 import logging
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from meshnode.base.errors import Corrupt, RepositoryNotFound
 from meshnode.base.ids import BEGINNING, Generation, RefName, RefsDigest, RefValue
@@ -48,9 +48,9 @@ class GitReplicaReader:
         """The references of the applied generation. Raises RepositoryNotFound, ReplicaBehind, Corrupt."""
         return await self._replicas.snapshot(key)
 
-    async def references(self, key: ReplicaKey) -> RefsSnapshot:
+    def references(self, key: ReplicaKey) -> Coroutine[Any, Any, RefsSnapshot]:
         """The same, while files may be deferred."""
-        return await self._replicas.snapshot(key, is_alone=True)
+        return self._replicas.snapshot(key, is_alone=True)
 
     async def history(self, key: ReplicaKey, after: Generation, limit: int = 200) -> list[Round]:
         """Applied rounds after a generation. Raises RepositoryNotFound, Corrupt."""

@@ -5,12 +5,12 @@ What a round does to the files is in `round_steps.py` and `small_steps.py`, what
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Container, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Container, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvariantViolated, MeshError, Overloaded
@@ -144,9 +144,9 @@ class GitReplicaStore:
         """Every replica, or those of some homes, in order of partition and id."""
         return await self._replicas.list_keys(homes, is_exact=is_exact)
 
-    async def load(self, key: ReplicaKey) -> ReplicaState | None:
+    def load(self, key: ReplicaKey) -> Coroutine[Any, Any, ReplicaState | None]:
         """The replica's state, from memory where possible. Raises Corrupt, Overloaded."""
-        return await self._replicas.load_state(key)
+        return self._replicas.load_state(key)
 
     async def prepare(self, round_: Round) -> None:
         """Make objects and journal record durable. Raises Corrupt, Overloaded, ReplicaBehind."""
