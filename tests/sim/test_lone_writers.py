@@ -38,14 +38,21 @@ async def nodes(cluster: MemoryCluster) -> list[str]:
 def test_a_lone_writer_saves_the_hop_until_writes_meet() -> None:
     async def story(cluster: MemoryCluster) -> None:
         usual, own, other = await nodes(cluster)
-        assert [await led_by(cluster, own, number) for number in range(1, IN_A_ROW + 3)] == [usual] * IN_A_ROW + [
-            own
-        ] * 2
+        assert [await led_by(cluster, own, number) for number in range(1, 4)] == [usual, own, own]
         assert await led_by(cluster, other, 10) == usual
         assert await led_by(cluster, own, 11) == own
         await together(cluster, usual, *([(branch(number), "", oid(number))] for number in range(20, 24)))
-        assert await led_by(cluster, own, 12) == usual
+        assert [await led_by(cluster, own, number) for number in range(30, 34)] == [usual] * IN_A_ROW + [own]
         assert (await cluster.wait_until_consistent(NAME)).inconsistent == frozenset()
+
+    play(story)
+
+
+def test_a_node_that_is_new_to_a_repository_counts_from_the_beginning_where_writes_have_met_of_late() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        usual, own, _ = await nodes(cluster)
+        await together(cluster, usual, *([(branch(number), "", oid(number))] for number in range(20, 24)))
+        assert [await led_by(cluster, own, number) for number in range(1, 5)] == [usual] * IN_A_ROW + [own]
 
     play(story)
 
@@ -53,8 +60,8 @@ def test_a_lone_writer_saves_the_hop_until_writes_meet() -> None:
 def test_a_lone_writer_behind_a_proxy_saves_the_hop_at_every_node() -> None:
     async def story(cluster: MemoryCluster) -> None:
         everyone = await nodes(cluster)
-        leaders = [await led_by(cluster, everyone[number % 3], 1 + number) for number in range(3 * IN_A_ROW + 6)]
-        assert leaders == [everyone[0]] * 3 * IN_A_ROW + everyone * 2
+        leaders = [await led_by(cluster, everyone[number % 3], 1 + number) for number in range(9)]
+        assert leaders == [everyone[0]] * 3 + everyone * 2
         assert (await cluster.wait_until_consistent(NAME)).inconsistent == frozenset()
 
     play(story)

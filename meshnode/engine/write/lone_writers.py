@@ -3,8 +3,9 @@
     a small push comes --> did the last one through this node meet no other write, and was the record's last round one write?
                            yes, the third time in a row: led here          no: by the repository's usual leader, and counted anew
 
-So writes that come together queue in one place. A wrong guess costs one of two rounds a second try; the node whose round won has met
-the other one as a voter.
+A node that has not had a push of the repository yet goes by the record for the first two times: behind a proxy each node would else
+count to three by itself. So writes that come together queue in one place. A wrong guess costs one of two rounds a second try; the
+node whose round won has met the other one as a voter.
 """
 
 from __future__ import annotations
@@ -44,7 +45,9 @@ class LoneWriters:
         """Note a push that comes now, whose `outcome` is filled in at its end; how many before it, in a row, met nobody."""
         last, in_a_row = self._last.get(record.repository), 0
         is_single = record.round_id is not None and not may_be_shared(record.round_id)
-        if last is not None and last.outcome.generation == last.found + 1 and is_single:
+        if last is None:
+            in_a_row = 0 if any(map(may_be_shared, record.recent)) else IN_A_ROW - 1
+        elif last.outcome.generation == last.found + 1 and is_single:
             in_a_row = last.in_a_row + 1
         self._last.put(record.repository, _Push(outcome, record.generation, in_a_row))
         return in_a_row
@@ -53,4 +56,4 @@ class LoneWriters:
         """Note a round that another node leads."""
         last = self._last.peek(round_.repository)
         if last is not None and last.in_a_row >= IN_A_ROW and round_.base_generation <= last.found:
-            self._last.drop(round_.repository)
+            self._last.put(round_.repository, _Push(PushOutcome(), last.found, 0))
