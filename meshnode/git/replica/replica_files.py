@@ -192,6 +192,10 @@ class ReplicaFiles:
         async with self.lock(key):
             return await self.load_locked(key, is_step=True)
 
+    def is_deferred(self, key: ReplicaKey) -> bool:
+        """Whether the replica's files are those of an earlier generation, until `load`."""
+        return key in self.redo.deferred
+
     def is_replica(self, key: ReplicaKey) -> bool:
         """As `Layout.is_replica`, or one is to be made by the redo log."""
         return self.redo.is_unwritten(key) or self.layout.is_replica(key)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import MeshError
+from meshnode.base.errors import MeshError, TooLarge
 from meshnode.base.ids import ObjectId
 from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
@@ -61,15 +61,24 @@ class ReplicaSurroundings:
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
         """Some of its objects. Those that the last pushes brought are in memory, and mostly no others are wanted."""
-        found: list[RawObject | None] = []
-        room = bytes_max
+        found: dict[ObjectId, RawObject | None] = {}
         for oid in oids:
-            raw = self.memory(oid) or self.foreign.find(self.key, oid)
-            if raw is None or (room := room - len(raw.data)) < 0:
-                await self.replicas.load(self.key)
-                return await self.objects.read(self.key, oids, bytes_max=bytes_max)
-            found.append(raw)
-        return found
+            raw = found[oid] = self.memory(oid) or self.foreign.find(self.key, oid)
+            if raw is not None and (bytes_max := bytes_max - len(raw.data)) < 0:
+                raise TooLarge("objects are too large to be read here")
+        if None in found.values():
+            others = [oid for oid, raw in found.items() if raw is None]
+            found.update(zip(others, await self._ask_git(others, bytes_max), strict=True))
+        return [found[oid] for oid in oids]
+
+    async def _ask_git(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
+        """What is not in memory is mostly old: files that are deferred stay so, unless git misses something."""
+        if self.replicas.is_deferred(self.key):
+            found = await self.objects.read(self.key, oids, bytes_max=bytes_max)
+            if None not in found:
+                return found
+        await self.replicas.load(self.key)
+        return await self.objects.read(self.key, oids, bytes_max=bytes_max)
 
 
 class NoSurroundings:

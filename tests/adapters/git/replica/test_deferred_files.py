@@ -166,6 +166,24 @@ async def test_a_small_push_stands_on_objects_that_are_neither_files_nor_in_memo
         await pool.close()
 
 
+async def test_a_small_push_that_has_git_read_old_objects_leaves_the_files_deferred(node: Node) -> None:
+    await node.push(SIDE)
+    old = node.tip
+    for _ in range(ALL):
+        await node.stores.reader.references(KEY)
+        await node.push()
+    pool = ObjectPool(node.replicas.commands, node.replicas.layout)
+    file = make_file(b"new")
+    tree = make_tree({"b": file})
+    commit = make_commit(old, "on the first one", tree)
+    try:
+        packs = GitPackStore(node.replicas, PushSettings(), pool)
+        assert await packs.read_small(KEY, RoundId("1" * 32), make_pack([file, tree, commit]), [commit.oid])
+    finally:
+        await pool.close()
+    assert stock_refs(node.path)[MAIN] != node.tip
+
+
 async def test_a_new_branch_is_written_at_once_and_behind_what_came_before(busy: Node) -> None:
     await busy.push(SIDE)
     assert stock_refs(busy.path)[SIDE] == busy.tip
