@@ -8,6 +8,7 @@ An object is inflated when a push wants it: most are replaced by a push that ano
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import repeat
 from typing import Final
 
 from meshnode.base.errors import MeshError
@@ -15,7 +16,7 @@ from meshnode.base.ids import ObjectId, RoundId
 from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, OBJECTS_MAX
-from meshnode.git.replica.packs import open_pack_of
+from meshnode.git.replica.packs import PackFile, open_pack_of
 from meshnode.ports import ObjectInfo, ObjectKind, RawObject, WholePack
 
 ROUNDS: Final = 16
@@ -25,10 +26,11 @@ HELD_BYTES_MAX: Final = 16 << 20
 """Packs that wait for their round's end; those of rounds that came to nothing stay until others take their room."""
 GENERATION_BYTES_MAX: Final = 16 << 20
 """Packs of applied rounds go together, when so many have come after the last of them."""
-_NAME_BYTES: Final = 100
+_NAME_BYTES: Final = 200
 _KINDS: Final = {kind.value: kind for kind in ObjectKind}
 
-_Generation = dict[ReplicaKey, dict[bytes, WholePack]]
+_Generation = dict[ReplicaKey, dict[bytes, tuple[PackFile, int]]]
+"""Where each object lies, by its raw id."""
 
 
 class ForeignBases:
@@ -62,15 +64,17 @@ class ForeignBases:
             self._generations, self._young_bytes = ({}, self._generations[0]), 0
         with suppress(MeshError), open_pack_of(pack.data, pack.index, len(pack.fix.pack_id) // 2) as opened:
             if opened.count <= OBJECTS_MAX:
-                self._generations[0].setdefault(key, {}).update(dict.fromkeys(opened.names(), pack))
+                places = zip(opened.names(), zip(repeat(opened), opened.starts()), strict=True)
+                self._generations[0].setdefault(key, {}).update(places)
                 self._young_bytes += len(pack.data) + len(pack.index) + _NAME_BYTES * opened.count
 
     def find(self, key: ReplicaKey, oid: ObjectId) -> RawObject | None:
         """An object of such a round; None too where it is large, or unreadable."""
-        name = bytes.fromhex(oid)
         for generation in self._generations:
-            if key in generation and (pack := generation[key].get(name)) is not None:
-                with suppress(MeshError), open_pack_of(pack.data, pack.index, len(name)) as opened:
-                    kind, content = opened.read_with_kind(oid, bytes_max=CONTENT_BYTES_MAX)
-                    return RawObject(ObjectInfo(oid, _KINDS[kind], len(content)), content)
+            if key in generation and (place := generation[key].get(bytes.fromhex(oid))) is not None:
+                try:
+                    kind, content = place[0].read_whole(place[1], bytes_max=CONTENT_BYTES_MAX)
+                except MeshError:
+                    return None
+                return RawObject(ObjectInfo(oid, _KINDS[kind], len(content)), content)
         return None

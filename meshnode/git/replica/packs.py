@@ -81,18 +81,25 @@ class PackFile:
             TooLarge: it, or what it is a delta on, is longer than `bytes_max`.
             Corrupt: the pack does not hold it, or not what it is a delta on, or is damaged.
         """
-        return self.read_with_kind(oid, bytes_max=bytes_max)[1]
-
-    def read_with_kind(self, oid: ObjectId, *, bytes_max: int) -> tuple[str, bytes]:
-        """`kind_of` and `read` at once."""
         entries = self._chain(oid)
         if not entries:
             raise Corrupt("pack lacks an object", oid=oid)
-        whole = entries.pop()
-        data = self._inflate(whole, bytes_max)
+        data = self._inflate(entries.pop(), bytes_max)
         for delta in reversed(entries):
             data = apply_delta(data, self._inflate(delta, bytes_max), bytes_max=bytes_max)
-        return KINDS[whole.kind], data
+        return data
+
+    def read_whole(self, start: int, *, bytes_max: int) -> tuple[str, bytes]:
+        """Kind and content of the entry that begins there. Raises as `read`; Corrupt too: it is a delta."""
+        try:
+            entry = self._entry(start)
+            return KINDS[entry.kind], self._inflate(entry, bytes_max)
+        except LookupError as error:
+            raise Corrupt("pack has no whole entry there", offset=start) from error
+
+    def starts(self) -> tuple[int, ...]:
+        """Where the entries of a small pack begin, in the order of its index."""
+        return struct.unpack_from(f">{self.count}I", self._index, _NAMES + self.count * (self._hash_bytes + 4))
 
     def names(self) -> tuple[bytes, ...]:
         """The raw ids of a small pack's objects, in the order of its index."""
