@@ -244,10 +244,6 @@ class PackStore(Protocol):
         """Take note that what the pushes bring is published: the next ones stand on it, and need not have it read again."""
         ...
 
-    def expect_pushes(self, key: ReplicaKey) -> None:
-        """Take note that this node may soon lead small pushes which stand on rounds that others lead."""
-        ...
-
     def note_applied(self, key: ReplicaKey, round_id: RoundId) -> None:
         """Take note that a round with a pack was applied."""
         ...

@@ -239,9 +239,6 @@ class _Packs:
     def note_written(self, key: ReplicaKey, pushes: Sequence[SmallPush]) -> None:
         self._inner.note_written(key, pushes)
 
-    def expect_pushes(self, key: ReplicaKey) -> None:
-        self._inner.expect_pushes(key)
-
     def note_applied(self, key: ReplicaKey, round_id: RoundId) -> None:
         self._inner.note_applied(key, round_id)
 

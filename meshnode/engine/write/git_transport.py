@@ -226,11 +226,8 @@ class GitTransport:
         """
         if known is None:
             return request.is_long and self.router.is_everywhere()
-        in_a_row = self.lone.enter(known, outcome)
-        if not in_a_row or not request.is_small:
-            return False
-        self.writer.replicas.disk.packs.expect_pushes(known.key)
-        return in_a_row >= IN_A_ROW and self.router.is_own_likely(request.name)
+        is_lone = self.lone.enter(known, outcome) >= IN_A_ROW
+        return is_lone and request.is_small and self.router.is_own_likely(request.name)
 
     async def _hand_over(
         self, node: NodeId, request: TransportRequest, data: bytes, known: Record | None

@@ -219,9 +219,6 @@ class MemoryPackStore:
     def note_written(self, key: ReplicaKey, pushes: Sequence[SmallPush]) -> None:
         """Nothing: all is in memory."""
 
-    def expect_pushes(self, key: ReplicaKey) -> None:
-        """Nothing: all is in memory."""
-
     def note_applied(self, key: ReplicaKey, round_id: RoundId) -> None:
         """Nothing: all is in memory."""
 

@@ -151,12 +151,8 @@ class GitPackStore:
                 key, [raw for push in pushes if isinstance(push, GitSmallPush) for raw in push.next_bases()]
             )
 
-    def expect_pushes(self, key: ReplicaKey) -> None:
-        """Keep the same of the next rounds that others lead."""
-        self._foreign.expect_pushes(key)
-
     def note_applied(self, key: ReplicaKey, round_id: RoundId) -> None:
-        """Let the next pushes stand on those of a round, where that is wanted."""
+        """Let the next pushes stand on those of a round that another node has led."""
         self._foreign.note_applied(key, round_id)
 
     async def pack_objects(

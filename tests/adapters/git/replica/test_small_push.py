@@ -16,7 +16,7 @@ from meshnode.core.round import Round, WriteKind
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
-from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, ROUNDS, ForeignBases
+from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, PACK_BYTES_MAX, UNOPENED_MAX, ForeignBases
 from meshnode.git.replica.pack_parser import format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import KINDS
@@ -187,31 +187,39 @@ async def is_checked_in_memory(replica: Replica, tip: GitObject, root: GitObject
     return push is not None
 
 
-async def test_rounds_that_others_lead_are_in_memory_for_a_while_after_a_push(replica: Replica) -> None:
-    tip, kept = FIRST, []
-    for number in range(ROUNDS + 2):
-        if number == 1:
-            replica.stores.packs.expect_pushes(KEY)
-        round_, tip, root = await vote_on_foreign(replica, tip, b"%d" % number)
+async def test_rounds_that_others_lead_are_in_memory_when_they_are_applied(replica: Replica) -> None:
+    tip = FIRST
+    for text in (b"one", b"two"):
+        round_, tip, root = await vote_on_foreign(replica, tip, text)
         await replica.stores.store.apply(replica.writes.publish(round_))
-        assert not await is_checked_in_memory(replica, tip, root, b"%d" % number), "a vote alone shows nothing"
+        assert not await is_checked_in_memory(replica, tip, root, text), "a vote alone shows nothing"
         replica.stores.packs.note_applied(KEY, round_.round_id)
-        kept.append(await is_checked_in_memory(replica, tip, root, b"%d" % number))
-    assert kept == [False, *[True] * ROUNDS, False]
+        assert await is_checked_in_memory(replica, tip, root, text)
 
 
-def test_packs_of_others_go_when_two_generations_have_come_and_are_found_in_their_own_replica_only() -> None:
-    bases, files = (
-        ForeignBases(),
-        [make_file(Random(number).randbytes(GENERATION_BYTES_MAX // 32)) for number in range(70)],
-    )
-    for number, one in enumerate(files):
-        bases.expect_pushes(KEY)
-        bases.offer(KEY, f"{number}", write_pack({one.oid: format_entry("blob", one.body)}, "sha1"))
-        bases.note_applied(KEY, f"{number}")
-    assert [bases.find(KEY, one.oid) is not None for one in files] == [False] * 32 + [True] * 38
-    assert bases.find(KEY, files[32].oid).data == files[32].body
+def bring(bases: ForeignBases, size_bytes: int, number: int) -> GitObject:
+    """A file that came in an applied round of another node."""
+    one = make_file(Random(number).randbytes(size_bytes))
+    bases.offer(KEY, f"{number}", write_pack({one.oid: format_entry("blob", one.body)}, "sha1"))
+    bases.note_applied(KEY, f"{number}")
+    return one
+
+
+def test_packs_of_others_are_few_until_they_are_wanted_small_and_of_their_own_replica_only() -> None:
+    bases = ForeignBases()
+    files = [bring(bases, 10, number) for number in range(UNOPENED_MAX + 2)]
+    assert [bases.find(KEY, one.oid) is not None for one in files] == [False] * 2 + [True] * UNOPENED_MAX
     assert bases.find(KEY._replace(repository="f" * 32), files[-1].oid) is None
+    assert bases.find(KEY, bring(bases, PACK_BYTES_MAX, 99).oid) is None
+
+
+def test_packs_of_others_go_when_two_generations_have_come() -> None:
+    bases, files, size_bytes = ForeignBases(), [], PACK_BYTES_MAX // 2
+    count = GENERATION_BYTES_MAX // size_bytes
+    for number in range(2 * count + 1):
+        files.append(bring(bases, size_bytes, number))
+        assert bases.find(KEY, files[-1].oid).data == files[-1].body
+    assert [bases.find(KEY, files[number].oid) is not None for number in (0, count)] == [False, True]
 
 
 async def read_edit(replica: Replica) -> tuple[SmallPush, GitObject, GitObject]:
