@@ -154,15 +154,17 @@ class LoggedLazily(LoggedDeferred):
         redo.turn()
 
 
-class LoggedCombine(Logged):
-    """Packs that only the log has durably are combined, and a round is aborted."""
+class LoggedCombine(LoggedDeferred):
+    """Packs that only the log has durably are combined, while files are deferred and a vote is open; then that is aborted."""
 
     async def act(self, site: Site) -> None:
         objects = site.objects
         await self.create(site)
         await self.push(site, objects.second, {MAIN: objects.second})
-        await site.stores.upkeep.combine(KEY, await site.stores.upkeep.packs(KEY))
-        aborted = await self.vote(site, objects.third, self.writes.update({MAIN: objects.third}))
+        site.stores.replicas.redo.deferred.after_rounds = 0
+        await self.push(site, objects.third, {MAIN: objects.third})
+        aborted = await self.go_back(site, objects.first)
+        assert (await site.stores.upkeep.combine(KEY, await site.stores.upkeep.packs(KEY))).removed
         site.tell(Dropped(aborted))
         await site.stores.store.discard(KEY, aborted.round_id)
 

@@ -8,8 +8,8 @@
     start       what the log says and the files do not is written --> checkpoint
 
 Rule: before a replica is changed in any other way, it is *released*: what the log names of it is written and synced, and an entry
-voids those before. So a start never puts anything older in the place of something newer. Who promises, writes or releases holds the
-replica's lock. Source: docs/adr/0030-small-steps-share-a-log.md.
+voids those before. So a start never puts anything older in the place of something newer; see `exchanging` for packs, which never change.
+Who promises, writes, exchanges or releases holds the replica's lock. Source: docs/adr/0030-small-steps-share-a-log.md.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import logging
 import os
 import threading
 import weakref
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
@@ -159,6 +159,21 @@ class RedoLog:
             self._segments.void(key)
         except OSError:
             self.checkpoint()  # which needs no room for the log: a full disk must not keep anybody from deleting
+
+    @contextmanager
+    def exchanging(self, key: ReplicaKey, new: Collection[str], old: Sequence[str]) -> Iterator[None]:
+        """Have `new` files durably take the place of `old` ones inside, with no release: they hold all that those did.
+
+        So a start that brings old ones back does no harm, and an entry only spares it that. One that took a new file away would.
+        """
+        if not self._segments.names_of(key).isdisjoint(new):
+            self.release(key)
+        with self.deferred.writing(key):
+            yield
+            named = self._segments.names_of(key)
+            if gone := [FileState(name, None) for name in old if name in named]:
+                with suppress(OSError), self._segments.enter(key, gone) as step:
+                    step.sync()
 
     # ------------------------------------------------------------ the log as a whole
 

@@ -85,7 +85,7 @@ class GitUpkeep:
             return await self._combine(key, packs, is_urgent=is_urgent)
 
     async def _combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool) -> UpkeepReport:
-        state = await self._replicas.load(key)
+        state = await self._replicas.load_state(key)
         if state is None:
             raise RepositoryNotFound("replica is not on this node", repository=key.repository)
         git_dir = self._replicas.layout.repository(key)
@@ -103,7 +103,7 @@ class GitUpkeep:
         try:
             await on_disk(durable.make_directory, place)
             async with self._linked(key, sorted(names)) as objects:
-                is_all = names == before and state.fork_parent is None
+                is_all = names == before and state.fork_parent is None and not self._replicas.is_deferred(key)
                 made = ""
                 if is_all and sum(pack.objects for pack in packs) >= BITMAP_OBJECTS_MIN:
                     made = await self._pack_with_bitmap(key, place, window, is_urgent=is_urgent)
@@ -141,13 +141,14 @@ class GitUpkeep:
         if missing:
             raise Corrupt("the combined pack lacks an object; nothing was removed", oid=missing, pack=made)
         async with self._replicas.lock(key), self._replicas.lock(key.home):
-            await on_disk(self._replicas.redo.write_deferred, key)
-            journal = await on_disk(read_journal, self._replicas.layout.journal(key))
-            promised = {f"pack-{record.pack_id}" for record in journal}
-            old = [name for name in old if name not in promised]
-            await on_disk(exchange, place, made, old)
-            # Or a start would bring the old ones back; before, they would be synced first.
-            await self._replicas.release(key)
+            return await on_disk(self._exchange, key, place, made, old)
+
+    def _exchange(self, key: ReplicaKey, place: Path, made: str, old: Sequence[str]) -> list[str]:
+        """Votes wait meanwhile: what the redo log has of the replica is neither written nor synced for this."""
+        promised = {f"pack-{record.pack_id}" for record in read_journal(self._replicas.layout.journal(key))}
+        old = [name for name in old if name not in promised]
+        with self._replicas.redo.exchanging(key, _files_of([made]), _files_of(old)):
+            exchange(place, made, old)
         return old
 
     async def write_commit_graph(self, key: ReplicaKey) -> None:
@@ -257,6 +258,11 @@ def _link_packs(directory: Path, names: Sequence[str], place: Path) -> None:
     for name in names:
         for file in (f"{name}.pack", f"{name}.idx"):
             durable.link(f"{directory}/{file}", f"{place}/{file}")
+
+
+def _files_of(packs: Sequence[str]) -> list[str]:
+    """As the redo log names them, in the order of removal."""
+    return [f"objects/pack/{name}{suffix}" for name in packs for suffix in (".idx", ".pack")]
 
 
 def _files_in(directory: Path) -> set[str]:

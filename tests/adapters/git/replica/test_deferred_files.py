@@ -223,6 +223,43 @@ async def test_rounds_go_on_while_a_turn_writes_the_files_of_those_before(busy: 
     assert [one.generation for one in busy.replicas.history(KEY).after(Generation(0), 99)] == [*range(1, ALL + 3)]
 
 
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_a_combination_leaves_files_deferred_and_a_vote_in_the_log(busy: Node, is_killed: bool) -> None:
+    round_ = await busy.vote()
+    report = await busy.stores.upkeep.combine(KEY, await busy.stores.upkeep.packs(KEY))
+    assert (report.removed, packs_of(busy), stock_refs(busy.path)[MAIN]) == (WRITTEN, 1, busy.on_disk)
+    assert list((busy.path / "mesh/journal").iterdir()) == []
+    busy.syncs()
+    await busy.apply(round_)
+    assert busy.syncs() == []
+    if is_killed:
+        busy.start()
+    await busy.check(ALL + 1)
+    assert packs_of(busy) == 1 + ALL + 1 - WRITTEN, "none that was combined is back"
+
+
+async def test_a_combination_that_the_log_has_no_room_to_tell_of_loses_nothing(busy: Node) -> None:
+    busy.refuse = failing(errno.ENOSPC, {"write"}, "redo/")
+    assert (await busy.stores.upkeep.combine(KEY, await busy.stores.upkeep.packs(KEY))).removed == WRITTEN
+    busy.refuse = lambda _: 0
+    busy.start()
+    await busy.check(ALL)
+
+
+async def test_a_start_keeps_a_new_pack_that_has_the_name_of_one_that_went(busy: Node) -> None:
+    await busy.stores.reader.snapshot(KEY)
+    files = {path: path.read_bytes() for path in busy.path.glob("objects/pack/*")}
+    names = [str(path.relative_to(busy.path)) for path in files]
+    with busy.replicas.redo.exchanging(KEY, [], names):
+        for path in files:
+            path.unlink()
+    with busy.replicas.redo.exchanging(KEY, names, []):
+        for path, data in files.items():
+            path.write_bytes(data)
+    busy.start()
+    await busy.check(ALL)
+
+
 async def test_a_checkpoint_leaves_no_entry(busy: Node) -> None:
     await busy.replicas.checkpoint()
     assert (busy.log(), stock_refs(busy.path)[MAIN]) == ([], busy.tip)
