@@ -83,3 +83,17 @@ def test_where_all_votes_are_late_one_quick_quorum_excludes_nobody() -> None:
         assert (excluded[0], excluded[-1]) == (set(), {"n3"}), "and one that stays slow alone is excluded again"
 
     play(story)
+
+
+@pytest.mark.parametrize(("stall_ms", "excluded"), [(440, set()), (460, {"n3"})])
+def test_a_busy_node_may_stall_for_several_times_what_quorums_take(stall_ms: int, excluded: set[str]) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        well = cluster.replications[NodeId("n3")]
+        for node in (NodeId("n2"), NodeId("n3")):
+            cluster.replications[node] = Late(cluster.replications[node], 50)
+        for number in range(10):
+            await cluster.create("n1", f"demo/busy{number}")
+        cluster.replications[NodeId("n3")] = Late(well, stall_ms)
+        assert (await cluster.create("n1", NAME)).record.inconsistent == excluded
+
+    play(story)

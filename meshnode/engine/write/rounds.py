@@ -38,6 +38,9 @@ REREAD_PAUSE_MS: Final = 100
 TELL_TRIES: Final = 3
 GRACES_MAX: Final = 6
 """Longest time that votes are waited for behind a quorum, in graces (`replication.grace_ms`)."""
+STALL_QUORUMS: Final = 8
+"""A busy node that is well stalls now and then for so many times what a quorum takes. Each replica that is excluded for it is repaired,
+which makes the next stall longer."""
 NOT_APPLIED: Final = (CatalogUnavailable, Forbidden, Unauthenticated, InvalidRequest, NotFound)
 """What says of a transaction that it was surely not applied; any other error leaves that open."""
 
@@ -171,8 +174,8 @@ class _Run:
                 assert_never(effect)
 
     def _grace_ms(self) -> int:
-        """How long the other votes are waited for: as long as this quorum took, or twice what quorums usually take now,
-        where that is longer than the grace.
+        """How long the other votes are waited for: as long as this quorum took, or several times what quorums usually take
+        now, where that is longer than the grace.
 
         Where all nodes are busy, the last one is no slower than the others were, and to exclude it and take it back costs all
         of them more than to wait. But whoever has voted looks up the round at `prepared_age_ms` and fences it off where it is not
@@ -183,7 +186,7 @@ class _Run:
         longest_ms = min(GRACES_MAX * settings.grace_ms, (settings.prepared_age_ms - quorum_ms) // 2)
         usual = self._driver.usual_quorum
         usual.note(quorum_ms)
-        busy_ms = max(quorum_ms, round(2 * usual.ms))
+        busy_ms = max(quorum_ms, round(STALL_QUORUMS * usual.ms))
         return max(settings.grace_ms, min(busy_ms, longest_ms)) + self._round.extra_ms
 
     # ------------------------------------------------------------ catalog
