@@ -19,8 +19,10 @@ WRITTEN = [
     (KEY, [FileState("mesh/", b""), FileState("mesh/history", b"one\n"), FileState("refs/heads/ü", b"\n\0")]),
     (FORK, [FileState("mesh/history", b"two\n", 4), FileState("mesh/journal/a.json", None)]),
     (KEY, []),
+    (KEY, [FileState("HEAD", b"one\n")]),
 ]
-GOOD = b"".join(format_entry(key, files, NAME) for key, files in WRITTEN)
+GOOD = b"".join(format_entry(key, files, NAME) for key, files in WRITTEN[:-1])
+GOOD += format_entry(KEY, [FileState("HEAD", b"one\n", 0, "mesh/history")], NAME, {"mesh/history"})
 
 _NUMBERS = st.sampled_from([0, 1, 2, -1, None, True, "1", 1 << 70])
 _NAMES = st.sampled_from(["HEAD", "a/", "a/b", "/etc/a", "../a", "a/../../b", "", "a//b", "a\0", 7])

@@ -1,15 +1,17 @@
 """What the redo log says of a replica's files, and how that lies in a file of the log.
 
     entry = <length of the rest, CRC-32 of the file's name and the rest: 4 bytes each, big-endian> <JSON> LF <bytes of each file>
-    JSON  = {"v", "partition", "repository", "files": [[name, offset, length or null], ...]}
+    JSON  = {"v", "partition", "repository", "files": [[name, offset, length or null or another name], ...]}
 
+Another name stands for the bytes that an earlier entry in the same file of the log gave that file of the replica last.
 An entry without files voids those of its replica before it. The file's name is in the checksum because a file system may show, after
 a power cut, what blocks held before: entries of a file that is gone. The log ends at the first entry that does not hold.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from struct import Struct
 from typing import Final
 from zlib import crc32
@@ -33,6 +35,8 @@ class FileState:
     data: bytes | None
     """All that the file holds from `offset` on; None: there is no such file."""
     offset: int = 0
+    moved_from: str = ""
+    """A file that the log was last told to have all of `data`; then an entry may do without the bytes."""
 
 
 Entry = tuple[ReplicaKey, Sequence[FileState]]
@@ -40,24 +44,36 @@ Files = dict[str, FileState]
 """By name, in the order in which they are to be written."""
 
 
-def format_entry(key: ReplicaKey, files: Sequence[FileState], log_name: str) -> bytes:
-    """An entry for the file of the log that has this name."""
-    listed = [[one.name, one.offset, None if one.data is None else len(one.data)] for one in files]
+def format_entry(key: ReplicaKey, files: Sequence[FileState], log_name: str, named: Container[str] = ()) -> bytes:
+    """An entry for the file of the log that has this name, and whose entries of the replica have `named` some files."""
+    listed: list[tuple[str, int, int | str | None]] = []
+    contents = []
+    for one in files:
+        if one.data is None:
+            listed.append((one.name, one.offset, None))
+        elif one.moved_from in named:
+            listed.append((one.name, one.offset, one.moved_from))
+        else:
+            listed.append((one.name, one.offset, len(one.data)))
+            contents.append(one.data)
     told = encode_json({"v": REDO_LOG, "partition": key.home, "repository": key.repository, "files": listed})
-    body = b"".join([told, b"\n", *[one.data for one in files if one.data]])
+    body = b"".join([told, b"\n", *contents])
     return _HEADER.pack(len(body), crc32(body, crc32(log_name.encode()))) + body
 
 
 def parse_entries(data: bytes, log_name: str) -> Iterator[Entry]:
     """The whole entries that a file of the log begins with. Raises Corrupt: one holds, and was not written by this program."""
     at = 0
+    earlier: dict[tuple[ReplicaKey, str], bytes] = {}
     while at + _HEADER.size <= len(data):
         length, checksum = _HEADER.unpack_from(data, at)
         body = data[at + _HEADER.size : at + _HEADER.size + length]
         if not length or len(body) != length or crc32(body, crc32(log_name.encode())) != checksum:
             return
         told, _, contents = body.partition(b"\n")
-        yield decode(told, "entry of the redo log", lambda fields, contents=contents: _entry(fields, contents))  # type: ignore[misc]
+        key, files = decode(told, "entry of the redo log", partial(_entry, contents, earlier))
+        earlier.update({(key, one.name): one.data for one in files if one.data is not None})
+        yield key, files
         at += _HEADER.size + length
 
 
@@ -82,16 +98,21 @@ def fold_files(known: Files, later: Iterable[FileState]) -> None:
             known[one.name] = FileState(one.name, before.data[: one.offset - before.offset] + one.data, before.offset)
 
 
-def _entry(fields: Fields, contents: bytes) -> Entry:
+def _entry(contents: bytes, earlier: Mapping[tuple[ReplicaKey, str], bytes], fields: Fields) -> Entry:
+    key = ReplicaKey(parse_partition_id(fields.number("partition")), fields.parsed("repository", parse_repository_id))
     files, at = [], 0
     for name, offset, length in fields.items("files"):
         one = Fields({"name": name, "offset": offset, "length": length})
         if {"", ".", ".."} & set(one.text("name").removesuffix("/").split("/")) or "\0" in name:
             raise ValueError("a name leads out of its replica")
-        data = None if one.optional_number("length") is None else contents[at : at + length]
+        if isinstance(length, str):
+            data = earlier.get((key, length))
+            if data is None:
+                raise ValueError("a file is to be what no earlier entry has")
+        else:
+            data = None if one.optional_number("length") is None else contents[at : at + length]
+            at += length or 0
         files.append(FileState(name, data, one.number("offset")))
-        at += length or 0
     if at != len(contents):
         raise ValueError("lengths do not add up")
-    key = ReplicaKey(parse_partition_id(fields.number("partition")), fields.parsed("repository", parse_repository_id))
     return key, files

@@ -118,7 +118,7 @@ class Segments:
             if self._current is not None and self._current.has_failed:
                 self._current = None
             segment = self._current = self._current or self._begin()
-            entry = format_entry(key, files, segment.name)
+            entry = format_entry(key, files, segment.name, segment.names.get(key, ()))
             try:
                 durable.write(segment.descriptor, segment.path, entry, segment.end)
             except OSError:

@@ -162,7 +162,11 @@ class SmallSteps:
             return None
         seen = f"{PACKS}{pack_id}"
         gone = [FileState(f"{kept}.pack", None), FileState(f"{kept}.idx", None)]
-        return [FileState(f"{seen}.pack", pack), FileState(f"{seen}.idx", index), *gone]
+        return [
+            FileState(f"{seen}.pack", pack, 0, gone[0].name),
+            FileState(f"{seen}.idx", index, 0, gone[1].name),
+            *gone,
+        ]
 
 
 def _moves_branches(round_: Round) -> bool:

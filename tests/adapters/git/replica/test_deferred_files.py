@@ -14,7 +14,7 @@ from meshnode.base.errors import Corrupt, Overloaded, ReplicaBehind
 from meshnode.base.ids import Generation, RoundId
 from meshnode.base.waits import note_left_alone
 from meshnode.config import PushSettings
-from meshnode.git.disk import deferred_files
+from meshnode.git.disk import deferred_files, redo_entries
 from meshnode.git.disk.durable import Change
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.process.object_pool import ObjectPool
@@ -27,7 +27,7 @@ from meshnode.git.replica.packs import REF_DELTA, open_pack_of
 from meshnode.git.replica.small_steps import CROWD
 from tests.adapters.git.replica.test_small_steps import Node, failing, node
 from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
-from tests.contract.replica_fixtures import KEY, MAIN, SIDE
+from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE
 from tests.crash.verify import git, stock_refs
 
 __all__ = ["node"]
@@ -258,6 +258,25 @@ async def test_a_start_keeps_a_new_pack_that_has_the_name_of_one_that_went(busy:
             path.write_bytes(data)
     busy.start()
     await busy.check(ALL)
+
+
+@pytest.mark.parametrize(("between", "copies"), [("nothing", 1), ("a turn", 2)])
+async def test_the_log_has_a_pack_once_in_each_of_its_files(busy: Node, between: str, copies: int) -> None:
+    round_ = await busy.vote()
+    pack = busy.replicas.redo.read(KEY, f"mesh/journal/{round_.round_id}.pack")
+    if between == "a turn":
+        busy.replicas.redo.turn()
+    await busy.apply(round_)
+    assert [log.read_bytes().count(pack) for log in busy.log()] == [1] * copies
+    busy.start()
+    await busy.check(ALL + 1)
+
+
+def test_an_entry_that_names_bytes_of_another_replica_is_damage() -> None:
+    first = redo_entries.format_entry(FORK, [FileState("a", b"bytes")], "log")
+    second = redo_entries.format_entry(KEY, [FileState("b", b"bytes", 0, "a")], "log", {"a"})
+    with pytest.raises(Corrupt):
+        list(redo_entries.parse_entries(first + second, "log"))
 
 
 async def test_a_checkpoint_leaves_no_entry(busy: Node) -> None:
