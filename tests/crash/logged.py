@@ -154,6 +154,23 @@ class LoggedLazily(LoggedDeferred):
         redo.turn()
 
 
+class LoggedLook(LoggedLazily):
+    """A scrub has deferred packs joined and an open vote written; that round's files are deferred all the same."""
+
+    async def act(self, site: Site) -> None:
+        objects, redo = site.objects, site.stores.replicas.redo
+        redo.deferred.after_rounds = 0
+        await self.push(site, objects.second, {MAIN: objects.second})
+        await self.push(site, objects.third, {MAIN: objects.third})
+        await site.publish(self.writes, await self.go_back(site, objects.first))
+        round_ = await self.go_back(site, objects.second)
+        await site.stores.reader.digest_on_disk(KEY)
+        redo.turn()
+        await site.publish(self.writes, round_)
+        assert KEY in redo.deferred
+        redo.turn()
+
+
 class LoggedCombine(LoggedDeferred):
     """Packs that only the log has durably are combined, while files are deferred and a vote is open; then that is aborted."""
 

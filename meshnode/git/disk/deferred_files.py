@@ -122,18 +122,18 @@ class DeferredFiles:
         """The lock of whoever writes a replica's files without its own: they all have one name for what is half written."""
         return self._writing[hash(key) % _LOCKS]
 
-    def write(self, key: ReplicaKey, *, may_join: bool = False) -> None:
+    def write(self, key: ReplicaKey, *, may_join: bool) -> None:
         """Write those that a replica has now; to join some costs an entry. Raises OSError for a reason that may pass: they stay then."""
         with self.writing(key):
             with self._lock:
                 parts = list(self._replicas.get(key, ()))
                 for part in parts:
                     part.is_begun = True
-            with suppress(OSError):  # then only the files can make it durable
-                self._segments.sync_lazy()
             for part in parts:
                 if may_join and not parts[0].has_failed:
                     part.files = self._joined(key, part.files)
+                with suppress(OSError):  # then only the files can make it durable
+                    self._segments.sync_lazy()
                 try:
                     self._write(key, part.files)
                 except OSError:

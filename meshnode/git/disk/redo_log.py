@@ -90,6 +90,10 @@ class RedoLog:
         files = self._unwritten.get(key, {})
         return name in files if name else bool(files) or key in self.deferred
 
+    def names(self, key: ReplicaKey, name: str) -> bool:
+        """Whether an entry that is not void names a file of the replica."""
+        return self._segments.has_name(key, name)
+
     def may_defer(self, key: ReplicaKey, *, is_crowded: bool) -> bool:
         """Whether a round that is applied now goes by `defer`, if it is plain. `is_crowded`: others wait for the disk with it."""
         return key not in self._begun and self.deferred.takes(key, is_crowded=is_crowded)
@@ -134,15 +138,15 @@ class RedoLog:
                 if promised and (len(gone) == len(promised) or not self._add(key, gone, step.segment)):
                     del self._unwritten[key], self._since[key]
 
-    def write_deferred(self, key: ReplicaKey) -> None:
+    def write_deferred(self, key: ReplicaKey, *, may_join: bool = True) -> None:
         """Write what is deferred of a replica, for somebody who wants it. After an error that may pass it stays so."""
         if key in self.deferred:
             self.deferred.note_reader(key)
-            self.deferred.write(key)
+            self.deferred.write(key, may_join=may_join)
 
-    def redo(self, key: ReplicaKey) -> None:
+    def redo(self, key: ReplicaKey, *, may_join: bool = True) -> None:
         """Write what is unwritten of a replica. After an error that may pass it stays unwritten."""
-        self.write_deferred(key)
+        self.write_deferred(key, may_join=may_join)
         if key in self._unwritten:
             with self.deferred.writing(key), self._lock_of(key):
                 if key in self._unwritten:
@@ -213,7 +217,7 @@ class RedoLog:
                     if self.deferred.begin_in(key, closed):
                         self.deferred.write(key, may_join=may_join)
                     if key in self._unwritten and self._since.get(key) in (None, *closed):
-                        self.redo(key)
+                        self.redo(key, may_join=may_join)
                 except OSError as error:  # the others may do without what this one lacks
                     hindrance = error
             if hindrance is not None:

@@ -103,6 +103,10 @@ class Segments:
         """Whether there are entries of a replica that are not void; of None: any file at all."""
         return any(key is None or key in segment.names for segment in self._all)
 
+    def has_name(self, key: ReplicaKey, name: str) -> bool:
+        """Whether one of those entries names this file."""
+        return any(name in segment.names.get(key, ()) for segment in reversed(self._all))
+
     def names_of(self, key: ReplicaKey) -> set[str]:
         """The files that those entries name."""
         with self._lock:

@@ -193,7 +193,7 @@ class GitPackStore:
 
     async def pushed_packs(self, key: ReplicaKey, tips: Sequence[Collection[ObjectId]]) -> list[bytes]:
         """Small packs that have the tips; no process."""
-        state = await self._replicas.load(key)
+        state = await self._replicas.load(key, may_join=False)
         if state is None or not any(tips):
             return [b""] * len(tips)
         return await on_disk(find_pushed_packs, self._replicas.layout.packs(key), tips, HASH_BYTES[state.object_format])

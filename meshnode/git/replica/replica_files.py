@@ -169,8 +169,10 @@ class ReplicaFiles:
         """The replica's history file."""
         return History(self.layout.history(key), self._replication.history_rounds)
 
-    async def load(self, key: ReplicaKey) -> ReplicaState | None:
+    async def load(self, key: ReplicaKey, *, may_join: bool = True) -> ReplicaState | None:
         """The replica's state, for a caller that may go on to its objects and references.
+
+        Unless it `may_join` them, packs that were deferred stay as their rounds brought them: a peer may want to replay those.
 
         Raises Corrupt, Overloaded; ReplicaBehind: what is deferred cannot be written now.
         """
@@ -179,7 +181,7 @@ class ReplicaFiles:
         state = await self.load_state(key)  # first: a round that is applied meanwhile may be deferred
         if key in self.redo.deferred:
             try:
-                await on_disk(self.redo.write_deferred, key)
+                await on_disk(self.redo.write_deferred, key, may_join=may_join)
             except MeshError as error:
                 raise ReplicaBehind("this replica cannot write what it has applied", reason=error.message) from error
         return await self.load(key) if key in self.redo.deferred.lost else state

@@ -54,7 +54,7 @@ class GitReplicaReader:
 
     async def history(self, key: ReplicaKey, after: Generation, limit: int = 200) -> list[Round]:
         """Applied rounds after a generation. Raises RepositoryNotFound, Corrupt."""
-        state = await self._state(key)
+        state = await self._state(key, may_join=False)
         if after >= state.generation:
             return []
         return await on_disk(self._replicas.history(key).after, after, limit)
@@ -110,7 +110,7 @@ class GitReplicaReader:
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         """What is gone, by the names of files. Raises Corrupt."""
         git_dir = self._replicas.layout.repository(key)
-        if await self._replicas.load(key) is None or not await on_disk(absent_files, git_dir):
+        if await self._replicas.load_state(key) is None or not await on_disk(absent_files, git_dir):
             return ()
         async with self._replicas.lock(key):  # a pack that came or went just now was half there
             await self._replicas.write_out(key)
@@ -177,8 +177,8 @@ class GitReplicaReader:
                 raise Corrupt("git cannot walk the repository's objects", detail=process.stderr_tail.strip()[-300:])
         return f"{total % (1 << 256):064x}"
 
-    async def _state(self, key: ReplicaKey) -> ReplicaState:
-        state = await self._replicas.load(key)
+    async def _state(self, key: ReplicaKey, *, may_join: bool = True) -> ReplicaState:
+        state = await self._replicas.load(key, may_join=may_join)
         if state is None:
             raise RepositoryNotFound("replica is not on this node", repository=key.repository)
         return state

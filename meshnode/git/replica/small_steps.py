@@ -154,7 +154,7 @@ class SmallSteps:
 
     def _plan_objects(self, round_: Round, kept: str, pack_id: str) -> list[FileState] | None:
         """A pack goes from the journal to where git looks; None where it is not for the log, or lacks what references are to name."""
-        if not self._redo.is_unwritten(round_.key, f"{kept}.pack"):
+        if not self._redo.is_unwritten(round_.key, f"{kept}.pack") and not self._redo.names(round_.key, f"{kept}.pack"):
             return None  # it came another way and may be large, or has been synced
         pack, index = self._redo.read(round_.key, f"{kept}.pack"), self._redo.read(round_.key, f"{kept}.idx")
         edits = [edit for edit in round_.edits if edit.name != HEAD]

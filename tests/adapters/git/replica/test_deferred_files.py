@@ -154,6 +154,38 @@ async def test_whoever_looks_finds_the_files_written_and_the_next_ones_too(busy:
     assert stock_refs(busy.path)[MAIN] == busy.tip
 
 
+@pytest.mark.parametrize(("look", "packs"), [("snapshot", 1), ("inspection", 1), ("history", 4), ("pushed", 4)])
+async def test_their_packs_become_one_unless_a_peer_may_want_to_replay_them(busy: Node, look: str, packs: int) -> None:
+    await LOOKS[look](busy)
+    assert packs_of(busy) == WRITTEN + packs
+    busy.start()
+    await busy.check(ALL)
+    assert packs_of(busy) == WRITTEN + packs
+
+
+async def test_a_look_for_lost_files_leaves_them_deferred(busy: Node) -> None:
+    assert not await busy.stores.reader.absent_files(KEY)
+    assert busy.changes == []
+    next(busy.path.glob("objects/pack/*.idx")).unlink()
+    assert len(await busy.stores.reader.absent_files(KEY)) == 1
+
+
+@pytest.mark.parametrize("is_deferred", [False, True])
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_a_round_whose_vote_a_scrub_has_looked_at_is_applied_by_the_log(
+    busy: Node, is_deferred: bool, is_killed: bool
+) -> None:
+    round_ = await busy.vote()
+    await busy.stores.reader.inspect(KEY, is_deep=False)
+    busy.replicas.redo.deferred.after_rounds = 0 if is_deferred else 100
+    busy.syncs()
+    await busy.apply(round_)
+    assert busy.syncs() == ([] if is_deferred else busy.log())
+    if is_killed:
+        busy.start()
+    await busy.check(ALL + 1)
+
+
 async def test_a_small_push_stands_on_objects_that_are_neither_files_nor_in_memory(busy: Node) -> None:
     pool = ObjectPool(busy.replicas.commands, busy.replicas.layout)
     file = make_file(b"new")
@@ -235,7 +267,7 @@ async def test_a_combination_leaves_files_deferred_and_a_vote_in_the_log(busy: N
     if is_killed:
         busy.start()
     await busy.check(ALL + 1)
-    assert packs_of(busy) == 1 + ALL + 1 - WRITTEN, "none that was combined is back"
+    assert packs_of(busy) == 1 + (ALL + 1 - WRITTEN if is_killed else 1), "none that was combined is back"
 
 
 async def test_a_combination_that_the_log_has_no_room_to_tell_of_loses_nothing(busy: Node) -> None:
