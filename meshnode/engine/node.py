@@ -228,7 +228,7 @@ class NodeEngine:
             own=own,
             replicas=self.replicas,
             on_damaged=self._on_damaged,
-            on_foreign=lone.note_foreign,
+            on_foreign=(lone.note_foreign, self.peers.note_foreign),
             meter=world.meter,
         )
         self._pace = FillPace(self.site, self.membership, self.records, self.activity, rebalance)

@@ -120,6 +120,10 @@ class GrpcPeers:
             return None
         return self._whole.commit(node, round_.key, round_.round_id, round_.generation)
 
+    def note_foreign(self, round_: Round) -> None:
+        """Leave word of its base unsaid."""
+        self._whole.note_foreign(round_)
+
     async def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:
         """Tell a participant that its round is published, so that it applies it."""
         if self._has_whole_rounds():

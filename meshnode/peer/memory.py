@@ -102,6 +102,9 @@ class MemoryPeers:
     def begin_commit(self, node: NodeId, round_: Round) -> None:
         """Every word goes by `commit`."""
 
+    def note_foreign(self, round_: Round) -> None:
+        """No word waits."""
+
     async def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> None:
         """Tell a participant that its round is published."""
         await self._answered(node, self._target(node).commit(key, round_id, generation))

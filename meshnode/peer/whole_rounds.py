@@ -3,8 +3,8 @@
     round     -> is a call with rounds to that node under way?  no:  it goes at once, with all that waits
                                                                 yes: it waits, and all that waited go in the next one
     published -> waits a moment for a round to go with, longer where one is likely: rounds go to that node all the time, or the
-                 repository is written again and again. Its next round makes the word needless, since a participant applies what
-                 it builds on
+                 repository is written again and again. Its next round, whoever leads it, makes the word needless, since a participant
+                 applies what it builds on
 
 A signed call costs as much as all else that a node does for a small round, so a busy node makes few of them (`gathering.py`). A vote that takes long
 keeps no other round waiting: it is asked for again, in a call of its own.
@@ -46,6 +46,9 @@ COMPANY_MS: Final = 10
 """How long word of a published round waits for a round to go with."""
 SUCCESSOR_MS: Final = 100
 """The same where another round is likely. Whoever reads there meanwhile has the round applied."""
+SUCCESSOR_CALLS: Final = 8
+SUCCESSOR_MS_MAX: Final = 500
+"""Where nodes are busy, writers take longer to come back: word waits as long as so many calls take, up to this."""
 IN_A_ROW_MS: Final = 300
 """Longest time between two rounds of a repository after which a third one is likely."""
 REPOSITORIES_MAX: Final = 10_000
@@ -212,9 +215,24 @@ class WholeRounds:
         line = self._lines[node]
         line.published.append(published)
         last = self._last.get(key.repository)
-        wait_ms = SUCCESSOR_MS if line.is_busy or (last is not None and last[2]) else COMPANY_MS
+        is_followed = line.is_busy or (last is not None and last[2])
+        wait_ms = (
+            min(max(SUCCESSOR_MS, SUCCESSOR_CALLS * line.usual.ms), SUCCESSOR_MS_MAX) if is_followed else COMPANY_MS
+        )
         line.wait_until(asyncio.get_running_loop().time() + wait_ms / 1_000, partial(self._end_wait, node, line))
         return published.heard
+
+    def note_foreign(self, round_: Round) -> None:
+        """Take word of a round as heard that this one of another node builds on."""
+        last = self._last.peek(round_.repository)
+        if last is None or last[0] != round_.base_round_id:
+            return
+        for line in self._lines.values():
+            for one in [one for one in line.published if one.round_id == last[0]]:
+                line.published.remove(one)
+                _end(one.heard, None)
+            if not line.published:
+                line.end_wait()
 
     def _end_wait(self, node: NodeId, line: _Line) -> None:
         line.end_wait()

@@ -145,6 +145,10 @@ class Peers(Protocol):
         """`commit` in the same way."""
         ...
 
+    def note_foreign(self, round_: Round) -> None:
+        """Take note of a round that another node leads: it tells everyone that its base is published, so a `commit` that waits may end."""
+        ...
+
     async def abort(self, node: NodeId, key: ReplicaKey, round_id: RoundId) -> None:
         """Tell a participant that its round will never be published."""
         ...

@@ -166,6 +166,9 @@ class SimPeers:
     def end_write(self, repository: RepositoryId) -> None:
         """No round waits for another."""
 
+    def note_foreign(self, round_: Round) -> None:
+        """No word waits; that it may be lost is the network's part."""
+
     def begin_whole(self, node: NodeId, stage: StagePrepare) -> asyncio.Future[Vote] | None:
         """The same for a round that has its objects with it; some go as a stream all the same, as they do to older programs."""
         round_ = stage.round

@@ -59,10 +59,10 @@ class Participant:
         own: NodeId,
         replicas: Replicas,
         on_damaged: Callable[[ReplicaKey, str], None],
-        on_foreign: Callable[[Round], None],
+        on_foreign: Sequence[Callable[[Round], None]],
         meter: Meter,
     ) -> None:
-        """`on_foreign` is told of each round that another node wants a vote on."""
+        """`on_foreign` are told of each round that another node wants a vote on."""
         self._on_foreign = on_foreign
         self._own = own
         self._replicas = replicas
@@ -152,7 +152,8 @@ class Participant:
         note_left_alone()
         key = round_.key
         if round_.coordinator != self._own:
-            self._on_foreign(round_)
+            for tell in self._on_foreign:
+                tell(round_)
         try:
             await self._make_ready(round_)
             return await self._vote_locked(key, round_)

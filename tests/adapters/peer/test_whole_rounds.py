@@ -7,7 +7,7 @@ import pytest
 
 from meshnode.base.errors import PeerUnavailable, ReplicaBehind
 from meshnode.base.ids import Generation, RepositoryId, RoundId
-from meshnode.peer.whole_rounds import SLOW_CALLS_MAX, SUCCESSOR_MS, WholeRounds
+from meshnode.peer.whole_rounds import SLOW_CALLS_MAX, SUCCESSOR_MS, SUCCESSOR_MS_MAX, WholeRounds
 from meshnode.ports import StagePrepare, Vote, VoteKind
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
@@ -145,6 +145,44 @@ async def test_the_next_round_of_a_repository_says_that_its_base_is_published():
     await rounds.prepare(N2, stage(3, base_round_id=RoundId(f"{2:032x}")))
     await heard
     assert not any(request.published for request in node.requests)
+
+
+@pytest.mark.parametrize(("base", "words"), [(2, 0), (1, 1)])
+def test_so_does_one_that_another_node_leads(base, words):
+    node = Node()
+    node.is_quick = True
+
+    async def run():
+        rounds = WholeRounds(node.call)
+        for number in range(3):
+            await rounds.prepare(N2, stage(number))
+        heard = rounds.commit(N2, KEY, RoundId(f"{2:032x}"), Generation(3))
+        rounds.note_foreign(stage(3, base_round_id=RoundId(f"{base:032x}")).round)
+        await heard
+        await asyncio.sleep(1)
+
+    run_virtual(run())
+    assert len(node.requests) == 3 + words
+
+
+@pytest.mark.parametrize(("call_ms", "wait_ms"), [(1, SUCCESSOR_MS), (30, 240), (90, SUCCESSOR_MS_MAX)])
+def test_word_waits_longer_for_the_next_round_where_calls_take_long(call_ms, wait_ms):
+    node = Node()
+    node.is_quick = True
+
+    async def call(*arguments):
+        await asyncio.sleep(call_ms / 1_000)
+        return await node.call(*arguments)
+
+    async def run():
+        rounds, now_s = WholeRounds(call), asyncio.get_running_loop().time
+        for number in range(10):
+            await rounds.prepare(N2, stage(number))
+        began_s = now_s()
+        await rounds.commit(N2, KEY, RoundId(f"{9:032x}"), Generation(3))
+        assert round(1_000 * (now_s() - began_s)) == wait_ms + call_ms
+
+    run_virtual(run())
 
 
 async def test_no_round_waits_for_a_call_that_only_tells_of_published_ones():
