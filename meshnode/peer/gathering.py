@@ -5,7 +5,7 @@
     rounds have met                               it begins a wait for company (`base/company.py`), or joins one
     the wait is over, or all writers are back     all of them go
     all writes of the node are in it              the same, when those that it has just answered could be back
-    none has come for a moment, the loop rests    the same: the other writers have done their work
+    none comes or is checked, the loop rests      the same: the other writers have done their work
 
 A signed call costs as much as two small rounds do. Where work queues for the processor, a round that waits for others loses less than
 all of them gain. What is said of a round holds for all nodes: else its last vote would come a wait after its quorum.
@@ -31,10 +31,14 @@ BACK_MS: Final = 5
 """How long a writer that was answered takes to be back, if it writes in a closed loop."""
 CHECKS_MS: Final = 2 * PAUSE_MS
 """How long writes that are being checked are waited for; one that takes longer waits for something else."""
+BUSY_CHECKS_MS_MAX: Final = 100
+"""The same on a busy node, where it is as long as the wait for company, up to this. Writers that are parted stay so, and cost two calls."""
 ENOUGH_MIN: Final = 2
 ENOUGH_MAX: Final = 16
 """A wait ends with as many rounds as were under way at once since the last one began, within these: for more there may be no
 writers. Larger calls would save little, and leave the other nodes idle meanwhile."""
+REST_MIN: Final = ENOUGH_MAX // 2
+"""Fewer that are being checked then are waited for all the same: they are not worth a call."""
 
 
 class Gathering:
@@ -58,6 +62,7 @@ class Gathering:
         """Small writes between `begin_write` and `end_write`."""
         self._coming: dict[RepositoryId, float] = {}
         """When the last of them came, of repositories whose round is not here yet; the newest last."""
+        self._checks_ms = CHECKS_MS
         self._are_known = True
         """Whether all that are held are rounds of such writes."""
 
@@ -96,6 +101,7 @@ class Gathering:
             self._met_s = loop.time()
         if self._timer is None:
             wait_ms = self._wait.begin_ms() if loop.time() - self._met_s < MET_MS / 1_000 else 0
+            self._checks_ms = min(max(wait_ms, CHECKS_MS), BUSY_CHECKS_MS_MAX)
             is_more_coming = self._is_more_coming()
             if not wait_ms and not is_more_coming:
                 return
@@ -110,12 +116,12 @@ class Gathering:
 
     def _is_more_coming(self) -> bool:
         came_s = next(reversed(self._coming.values()), -math.inf)
-        return asyncio.get_running_loop().time() - came_s < CHECKS_MS / 1_000
+        return asyncio.get_running_loop().time() - came_s < self._checks_ms / 1_000
 
     def _end_if_complete(self) -> None:
         """Have the wait end where nobody is missing; not in this turn, in which a round goes on to the next node."""
         held = len(self._held)
-        if self._timer is None or (held < ENOUGH_MAX and self._is_more_coming()):
+        if self._timer is None or (self._is_more_coming() and (held < ENOUGH_MAX or len(self._coming) < REST_MIN)):
             return
         loop = asyncio.get_running_loop()
         if held >= self._enough:
@@ -136,7 +142,7 @@ class Gathering:
 
     def _judge(self, held_before: int, turn_began_s: float) -> None:
         loop = asyncio.get_running_loop()
-        if len(self._held) == held_before and loop.time() - turn_began_s <= BUSY_TURN_S:
+        if len(self._held) == held_before and loop.time() - turn_began_s <= BUSY_TURN_S and not self._is_more_coming():
             self._end()
         else:
             self._looking = loop.call_later(PAUSE_MS / 1_000, self._look, len(self._held))

@@ -6,7 +6,17 @@ from collections import Counter
 import pytest
 
 from meshnode.base.ids import NodeId
-from meshnode.peer.gathering import BACK_MS, CHECKS_MS, ENOUGH_MAX, GATHER_MS_MAX, MET_MS, PAUSE_MS, Gathering
+from meshnode.peer.gathering import (
+    BACK_MS,
+    BUSY_CHECKS_MS_MAX,
+    CHECKS_MS,
+    ENOUGH_MAX,
+    GATHER_MS_MAX,
+    MET_MS,
+    PAUSE_MS,
+    REST_MIN,
+    Gathering,
+)
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
@@ -197,7 +207,7 @@ def test_a_write_that_waits_for_something_else_keeps_one_round_for_a_moment_and_
             ends.gathering.begin_write(name)
         assert ends.gathering.enter("first", "a")
         await asyncio.sleep(CHECKS_MS / 1_000 + 0.001)
-        assert ends.at_ms == [PAUSE_MS]
+        assert ends.at_ms == [CHECKS_MS]
         ends.gathering.leave("first")
         ends.gathering.end_write("a")
         ends.gathering.begin_write("a")
@@ -227,5 +237,38 @@ def test_a_wait_that_has_all_writes_of_its_node_ends_when_the_last_one_answered_
             assert gathering.enter("of b", "b")
         await asyncio.sleep(1)
         assert ends.at_ms == [BACK_MS + 2 * is_back]
+
+    run_virtual(story())
+
+
+@pytest.mark.parametrize(("check_ms", "end_ms"), [(90, 90), (500, BUSY_CHECKS_MS_MAX)])
+def test_a_busy_node_waits_longer_for_a_check_though_its_loop_rests_while_that_waits_for_the_disk(check_ms, end_ms):
+    async def story():
+        gathering = await crowded()
+        gathering.leave("first")
+        await asyncio.sleep(GATHER_MS_MAX / 1_000 + 0.01)
+        ends = Ends(gathering)
+        for name in "ab":
+            gathering.begin_write(name)
+        assert gathering.enter("of a", "a")
+        await asyncio.sleep(check_ms / 1_000)
+        gathering.enter("of b", "b")
+        await asyncio.sleep(1)
+        assert end_ms <= ends.at_ms[0] <= end_ms + PAUSE_MS * (check_ms > end_ms)
+
+    run_virtual(story())
+
+
+@pytest.mark.parametrize(("writers", "first"), [(ENOUGH_MAX + REST_MIN - 1,) * 2, (ENOUGH_MAX + REST_MIN, ENOUGH_MAX)])
+def test_a_full_call_leaves_no_few_behind_that_are_being_checked(writers, first):
+    async def story():
+        ends = Ends()
+        for number in range(writers):
+            ends.gathering.begin_write(str(number))
+        for number in range(first):
+            assert not ends.at_ms
+            ends.gathering.enter(f"of {number}", str(number))
+            await asyncio.sleep(0.001)
+        assert len(ends.at_ms) == 1
 
     run_virtual(story())
