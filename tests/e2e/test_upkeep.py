@@ -22,6 +22,8 @@ def test_packs_are_combined_on_every_replica_while_clients_clone(
         (work / "file.txt").write_text(f"{number}\n")
         git("commit", "--quiet", "--all", "-m", f"change {number}", cwd=work)
         git("push", "--quiet", cluster.url(1, name), "HEAD:refs/heads/main", cwd=work)
+        for node in cluster.numbers:
+            list_refs(cluster.url(node, name))  # packs that nobody reads may become one before they are files
 
     cluster.wait_consistent(name)
 
