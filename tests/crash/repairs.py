@@ -9,6 +9,7 @@ from meshnode.core.losses import record_after_loss
 from meshnode.core.record import Record, RepositoryState, record_excluding
 from meshnode.core.refs import digest_of
 from meshnode.ports import ReplicaState
+from tests.adapters.git.floods import add_flood
 from tests.adapters.git.replica.test_bitmaps import add_many
 from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes, git, ingest
 from tests.crash.ledger import OWN, PARTITION, Begun, Published, Recorded
@@ -181,6 +182,14 @@ class CombineWithBitmap(Combine):
         if any(layout.packs(KEY).glob("*.bitmap")):
             git("rev-list", "--test-bitmap", MAIN, git_dir=layout.repository(KEY))
         await super().heal(site)
+
+
+class CombineByCopy(Combine):
+    """The same with a flood's packs, which the node copies itself."""
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        add_flood(site.stores.replicas.layout.repository(KEY))
 
 
 class PackReferences(Push):

@@ -1,8 +1,8 @@
-"""Says how hard git looks for deltas when it combines a replica's packs: as hard as that paid the last time.
+"""Says how hard git looks for deltas when it combines a replica's packs: as hard as that pays.
 
-    the last search saved next to nothing    each object is tried against one other, which shows when that changes
-    the same, of a flood                     three floods in four are only copied
-    else                                     against four
+    the last search paid                          each object is tried against four others
+    else, a flood                                 a sample is searched: the same where that shrinks, else no search at all
+    else, the last search saved next to nothing   against one other, which shows when that changes
 
 The search is four fifths of a combination. Edited text shrinks by it; what is generated anew, compressed or encrypted
 does not shrink at all. Git never tries two objects of one pack against each other again, so the search is left out only for floods: what
@@ -11,13 +11,13 @@ a combination of a few small pushes left whole would stay so for ever, and costs
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from statistics import median_low
 from typing import Final
 
 from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
-from meshnode.core.upkeep import PackFacts, size_of
+from meshnode.core.upkeep import WAITING_FACTOR, PackFacts, size_of
 
 WINDOW: Final = 4
 """Objects that each one is tried against. Git's own ten take up to twice as long, for packs of source code that are 4 to 6 % smaller."""
@@ -29,36 +29,37 @@ SAVED_PART: Final = 10
 """A search pays that saves a tenth of what pushes brought."""
 FLOOD_OBJECTS: Final = 8_000
 """What some seconds of pushes by dozens of writers leave; a search takes a third of a second from here on."""
-COPIES: Final = 3
-"""Floods that are copied after one was searched in vain."""
+SAMPLE_PACKS: Final = 4
+"""Of a flood. The more there are beside them, the less chance an object has to meet its like, and the less is asked."""
 REPLICAS_MAX: Final = 1_000
+
+Trial = Callable[[Sequence[PackFacts], int], Awaitable[int]]
+"""Makes one pack of some with a window, only to tell its bytes."""
 
 
 class DeltaSearch:
-    """Remembers the replicas where a search did not pay; one that is forgotten gets a whole one."""
+    """Remembers of some replicas whether their last search paid."""
 
     def __init__(self) -> None:
-        self._lean: LruCache[ReplicaKey, int] = LruCache(REPLICAS_MAX)
-        """Each with the number of floods that are still to be copied."""
+        self._has_paid: LruCache[ReplicaKey, bool] = LruCache(REPLICAS_MAX)
 
-    def window(self, key: ReplicaKey, packs: Sequence[PackFacts]) -> int:
+    async def window(self, key: ReplicaKey, packs: Sequence[PackFacts], trial: Trial) -> int:
         """Give `--window` of `git pack-objects` for these packs; 0 searches nothing."""
-        copies = self._lean.get(key)
-        if copies is None:
-            return WINDOW
-        return 0 if copies and _is_flood(packs) else WINDOW_LEAN
+        has_paid = self._has_paid.get(key)
+        if has_paid or not _is_flood(packs):
+            return WINDOW_LEAN if has_paid is False else WINDOW
+        large = WAITING_FACTOR * median_low(pack.size_bytes for pack in packs)
+        pushed = [pack for pack in packs if pack.size_bytes <= large]
+        part = len(pushed) // SAMPLE_PACKS
+        sample = pushed[::part][:SAMPLE_PACKS]
+        saved_bytes = size_of(sample) - await trial(sample, WINDOW_LEAN)
+        return WINDOW if saved_bytes * SAVED_PART * part >= size_of(sample) else 0
 
-    def note(self, key: ReplicaKey, packs: Sequence[PackFacts], window: int, made_bytes: int) -> None:
+    def note(self, key: ReplicaKey, packs: Sequence[PackFacts], made_bytes: int) -> None:
         """Learn from the size of the pack that `packs` became."""
-        if not window:
-            if copies := self._lean.get(key):
-                self._lean.put(key, copies - 1)
-        elif len(packs) >= PACKS_MIN:
+        if len(packs) >= PACKS_MIN:
             pushed_bytes = len(packs) * median_low(pack.size_bytes for pack in packs)
-            if (size_of(packs) - made_bytes) * SAVED_PART < pushed_bytes:
-                self._lean.put(key, COPIES if _is_flood(packs) else 0)
-            else:
-                self._lean.drop(key)
+            self._has_paid.put(key, (size_of(packs) - made_bytes) * SAVED_PART >= pushed_bytes)
 
 
 def _is_flood(packs: Sequence[PackFacts]) -> bool:

@@ -37,7 +37,7 @@ _ENTRY_BYTES_MIN: Final = 9
 """One byte of header, eight of an empty deflated stream."""
 _STORED_BYTES_MAX: Final = 512
 """Longest tree that is not deflated: it is mostly ids, and zlib's tables take as long as a file of a kilobyte."""
-_HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
+HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
 _CODES: Final = {kind: code for code, kind in KINDS.items()}
 
 
@@ -231,7 +231,7 @@ def object_id(object_format: str, kind: str, content: bytes) -> ObjectId:
         except (pygit2.GitError, ValueError) as error:
             raise Corrupt("content was made to have another object's id") from error
     whole = b"%s %d\0%b" % (kind.encode(), len(content), content)
-    return ObjectId(_HASHES[object_format](whole, usedforsecurity=False).hexdigest())
+    return ObjectId(HASHES[object_format](whole, usedforsecurity=False).hexdigest())
 
 
 def format_entry(kind: str, content: bytes) -> bytes:
@@ -251,4 +251,4 @@ def format_entry(kind: str, content: bytes) -> bytes:
 
 def checksum_of(object_format: str, data: bytes) -> bytes:
     """The hash that ids, packs and indexes of this format have."""
-    return _HASHES[object_format](data, usedforsecurity=False).digest()
+    return HASHES[object_format](data, usedforsecurity=False).digest()

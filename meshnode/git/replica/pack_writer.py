@@ -18,6 +18,9 @@ from meshnode.ports import PackFix, WholePack
 
 _FANOUT: Final = struct.Struct(">256I")
 
+Placed = tuple[bytes, int, int]
+"""An object's raw id, the checksum of its entry, and where that begins."""
+
 
 def write_pack(objects: Mapping[ObjectId, bytes], object_format: str) -> WholePack:
     """A pack of `objects`, each given as its entry, and its index."""
@@ -28,13 +31,13 @@ def write_pack(objects: Mapping[ObjectId, bytes], object_format: str) -> WholePa
 
 def write_checked(objects: Mapping[bytes, tuple[int, bytes]], object_format: str) -> WholePack:
     """The same of entries as `PackFile.whole_entries` gives them."""
-    header = struct.pack(">4sII", b"PACK", 2, len(objects))
+    header = format_header(len(objects))
     checksums, entries = zip(*objects.values(), strict=True) if objects else ((), ())
     offsets = accumulate(map(len, entries), initial=len(header))
     places = sorted(zip(objects, checksums, offsets, strict=False))
     body = header + b"".join(entries)
     trailer = checksum_of(object_format, body)
-    index = _index(places, trailer, object_format)
+    index = format_index(places, trailer, object_format)
     fix = PackFix(pack_id=trailer.hex(), header=header, body_end=len(body), tail=trailer, index_bytes=len(index))
     return WholePack(data=body + trailer, fix=fix, index=index)
 
@@ -45,7 +48,13 @@ def empty_pack(object_format: str) -> bytes:
     return write_pack({}, object_format).data
 
 
-def _index(places: list[tuple[bytes, int, int]], trailer: bytes, object_format: str) -> bytes:
+def format_header(objects: int) -> bytes:
+    """What a pack of so many objects begins with."""
+    return struct.pack(">4sII", b"PACK", 2, objects)
+
+
+def format_index(places: list[Placed], trailer: bytes, object_format: str) -> bytes:
+    """The index of a pack below 2 GiB that ends with `trailer`; `places` are in the order of their ids."""
     names, checksums, offsets = zip(*places, strict=True) if places else ((), (), ())
     counts = [0] * 256
     for name in names:

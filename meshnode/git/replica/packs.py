@@ -101,6 +101,10 @@ class PackFile:
         """Where the entries of a small pack begin, in the order of its index."""
         return struct.unpack_from(f">{self.count}I", self._index, _NAMES + self.count * (self._hash_bytes + 4))
 
+    def checksums(self) -> tuple[int, ...]:
+        """Those of a small pack's entries, in the order of its index."""
+        return struct.unpack_from(f">{self.count}I", self._index, _NAMES + self.count * self._hash_bytes)
+
     def names(self) -> tuple[bytes, ...]:
         """The raw ids of a small pack's objects, in the order of its index."""
         return struct.unpack_from(f"{self._hash_bytes}s" * self.count, self._index, _NAMES)

@@ -3,6 +3,8 @@
     pack-objects --stdin-packs -> new pack, synced -> every object of the old ones is in it? -> it takes their place
                                                                                                 (`exchange.py`)
 
+Where no deltas are to be looked for (`delta_search.py`), the new pack is mostly made without git (`copied_packs.py`).
+
 Rules: what is removed was proven to be elsewhere, object by object, on disk; nothing is dropped for being unreachable
 (forks, and pushes under way, may lean on it); the pack of a round in the journal stays, which may be half applied and is
 looked for by its name when that goes on. A reader that finds a pack gone looks into the directory again and finds the
@@ -21,16 +23,18 @@ import logging
 import os
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
 from heapq import merge
 from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import Corrupt, MeshError, ReplicaBehind, RepositoryNotFound
 from meshnode.core.round import ReplicaKey
-from meshnode.core.upkeep import PackFacts
+from meshnode.core.upkeep import PackFacts, size_of
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk, remove_tree
+from meshnode.git.replica.copied_packs import BYTES_MAX, OBJECTS_MAX, copy_packs
 from meshnode.git.replica.delta_search import DeltaSearch
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
 from meshnode.git.replica.frozen import frozen
@@ -91,7 +95,6 @@ class GitUpkeep:
         git_dir = self._replicas.layout.repository(key)
         directory = git_dir / "objects" / "pack"
         names = {pack.name for pack in packs if pack.objects}
-        window = self._search.window(key, packs)
         async with self._replicas.lock(key):
             await on_disk(end_exchanges, git_dir, self._places)
         before = _names_in(await on_disk(_files_in, directory))
@@ -102,13 +105,16 @@ class GitUpkeep:
         self._places.add(place)
         try:
             await on_disk(durable.make_directory, place)
+            window = await self._search.window(key, packs, partial(self._try, key, place, is_urgent=is_urgent))
             async with self._linked(key, sorted(names)) as objects:
                 is_all = names == before and state.fork_parent is None and not self._replicas.is_deferred(key)
                 made = ""
                 if is_all and sum(pack.objects for pack in packs) >= BITMAP_OBJECTS_MIN:
                     made = await self._pack_with_bitmap(key, place, window, is_urgent=is_urgent)
+                if not made and not window and _may_be_copied(packs):
+                    made = await on_disk(copy_packs, objects / "pack", sorted(names), place, state.object_format)
                 made = made or await self._pack(key, place, objects, sorted(names), window, is_urgent=is_urgent)
-                self._search.note(key, packs, window, await on_disk(os.path.getsize, place / f"{made}.pack"))
+                self._search.note(key, packs, await on_disk(os.path.getsize, place / f"{made}.pack"))
                 old = await self._put_in_place(key, place, made, sorted(names - {made}), state.object_format)
         finally:
             self._places.discard(place)
@@ -116,6 +122,15 @@ class GitUpkeep:
                 await on_disk(end_exchange, place)
         after = _names_in(await on_disk(_files_in, directory))
         return UpkeepReport(packs_before=len(before), packs_after=len(after), removed=len(old))
+
+    async def _try(
+        self, key: ReplicaKey, place: Path, packs: Sequence[PackFacts], window: int, *, is_urgent: bool
+    ) -> int:
+        """The bytes that some packs would have as one."""
+        names = [pack.name for pack in packs]
+        async with self._linked(key, names) as objects:
+            made = await self._pack(key, place, objects, names, window, is_urgent=is_urgent)
+        return await on_disk(os.path.getsize, place / f"{made}.pack")
 
     @asynccontextmanager
     async def _linked(self, key: ReplicaKey, names: Sequence[str]) -> AsyncIterator[Path]:
@@ -242,6 +257,10 @@ class GitUpkeep:
                 raise disk_full()
             raise Corrupt(f"git {args[0]} failed", complaint=complaint)
         return done.stdout
+
+
+def _may_be_copied(packs: Sequence[PackFacts]) -> bool:
+    return sum(pack.objects for pack in packs) <= OBJECTS_MAX and size_of(packs) <= BYTES_MAX
 
 
 def _has_many_loose(git_dir: Path) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshnode.core.upkeep import PackFacts, size_of
-from meshnode.git.replica.delta_search import COPIES, FLOOD_OBJECTS, PACKS_MIN, WINDOW, WINDOW_LEAN, DeltaSearch
+from meshnode.git.replica.delta_search import FLOOD_OBJECTS, PACKS_MIN, SAMPLE_PACKS, WINDOW, WINDOW_LEAN, DeltaSearch
 from tests.contract.replica_fixtures import KEY
 
 PUSHED = [PackFacts(f"pack-{number}", 100, size_bytes=10_000) for number in range(PACKS_MIN)]
@@ -23,30 +23,52 @@ OLD = PackFacts("pack-old", 100_000, size_bytes=10_000_000)
     ],
     ids=["in vain", "paid", "in vain beside an old one", "paid beside an old one", "old ones alone"],
 )
-def test_the_next_search_follows_the_last(packs: list[PackFacts], saved_bytes: int, window: int) -> None:
+async def test_the_next_search_follows_the_last(packs: list[PackFacts], saved_bytes: int, window: int) -> None:
     search = DeltaSearch()
-    search.note(KEY, packs, WINDOW, size_of(packs) - saved_bytes)
-    assert search.window(KEY, packs) == window
+    search.note(KEY, packs, size_of(packs) - saved_bytes)
+    assert await search.window(KEY, packs, no_trial) == window
+
+
+async def no_trial(sample, window):
+    pytest.fail(f"{len(sample)} packs were tried with a window of {window}")
 
 
 FLOOD = [PackFacts(f"pack-{number}", FLOOD_OBJECTS // PACKS_MIN, size_bytes=10_000) for number in range(PACKS_MIN)]
 
 
-def windows(*combinations: tuple[list[PackFacts], int]) -> list[int]:
-    """Those of combinations in a row, each with what a search would save."""
+async def windows(*combinations: tuple[list[PackFacts], float]) -> list[tuple[bool, int]]:
+    """Of combinations in a row, each with the part that a search would save: whether a sample was tried, and the window."""
     search, found = DeltaSearch(), []
-    for packs, saved_bytes in combinations:
-        found.append(search.window(KEY, packs))
-        search.note(KEY, packs, found[-1], size_of(packs) - (saved_bytes if found[-1] else 0))
+    for packs, saved in combinations:
+        tried = []
+
+        async def trial(sample, _, saved=saved, tried=tried):
+            assert len(sample) == SAMPLE_PACKS
+            assert OLD not in sample
+            tried.append(sample)
+            return int(size_of(sample) * (1 - saved))
+
+        window = await search.window(KEY, packs, trial)
+        found.append((bool(tried), window))
+        search.note(KEY, packs, int(size_of(packs) * (1 - saved * bool(window))))
     return found
 
 
-def test_floods_that_do_not_shrink_are_mostly_copied_until_a_look_finds_that_they_do() -> None:
-    vain, paying = (FLOOD, 0), (FLOOD, 100_000)
-    copies = [0] * COPIES
-    found = windows(*[vain] * (COPIES + 2), *[paying] * (COPIES + 2))
-    assert found == [WINDOW, *copies, WINDOW_LEAN, *copies, WINDOW_LEAN, WINDOW]
+async def test_a_flood_is_searched_where_a_sample_shrinks_and_the_next_one_without_a_sample() -> None:
+    vain, paying = (FLOOD, 0.01), (FLOOD, 0.5)
+    assert await windows(vain, ([OLD, *FLOOD], 0), paying, paying, vain, vain) == [
+        (True, 0),
+        (True, 0),
+        (True, WINDOW),
+        (False, WINDOW),
+        (False, WINDOW),
+        (True, 0),
+    ]
 
 
-def test_ordinary_pushes_are_always_searched_and_say_nothing_of_floods() -> None:
-    assert windows((FLOOD, 0), ([*PUSHED, OLD], 0), (FLOOD, 0)) == [WINDOW, WINDOW_LEAN, WINDOW_LEAN]
+async def test_less_is_asked_of_a_sample_of_more_packs() -> None:
+    assert await windows((FLOOD * 4, 0.01)) == [(True, WINDOW)]
+
+
+async def test_ordinary_pushes_are_always_searched() -> None:
+    assert await windows((FLOOD, 0), ([*PUSHED, OLD], 0)) == [(True, 0), (False, WINDOW_LEAN)]

@@ -23,6 +23,7 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.delta_search import PACKS_MIN
 from meshnode.git.replica.stores import APPLY_OBJECTS, Stores
 from meshnode.git.replica.upkeep import first_missing
+from tests.adapters.git.floods import add_flood
 from tests.adapters.git.processes import children
 from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import (
@@ -332,6 +333,41 @@ async def test_the_search_for_deltas_is_lean_after_one_that_did_not_pay_and_whol
     assert await part_left([chance.randbytes(1_000) for _ in range(each * PACKS_MIN)]) > 0.95
     assert 0.4 < await part_left(edited()) < 0.6
     assert await part_left(edited()) < 0.2
+
+
+@pytest.mark.parametrize(
+    ("kind", "runs_of_git", "part_left_max"), [("new", 1, 1), ("twice", 2, 1), ("edited", 2, 0.5)], ids=lambda one: one
+)
+async def test_a_flood_that_would_not_shrink_is_copied_without_git(
+    git_disk: GitTestDisk, kind: str, runs_of_git: int, part_left_max: float
+) -> None:
+    stores = git_disk.open()
+    await write(stores, Writes(KEY), Writes(KEY).create())
+    repository = git_disk.repository(KEY)
+    add_flood(repository, alike=400 * (kind == "edited"))
+    if kind == "twice":
+        for text in (b"one", b"two"):
+            git("index-pack", "--stdin", git_dir=repository, stdin=make_pack([make_file(b"twice"), make_file(text)]))
+    before, packs = objects(repository), await stores.upkeep.packs(KEY)
+    kinds: list[str] = []
+
+    @contextmanager
+    def observer(change: Change) -> Iterator[None]:
+        kinds.append(change.kind)
+        yield
+
+    durable.observe(observer)
+    try:
+        await stores.upkeep.combine(KEY, packs)
+    finally:
+        durable.observe(None)
+    (made,) = await stores.upkeep.packs(KEY)
+    assert kinds.count("pack-objects") == runs_of_git, "the first one tries a sample"
+    assert made.size_bytes < part_left_max * sum(pack.size_bytes for pack in packs)
+    assert (objects(repository), made.objects) == (before, len(before))
+    assert await stores.reader.fsck(KEY) == []
+    assert len(pack_files(repository)) == 2
+    assert list((repository / "mesh" / "upkeep").iterdir()) == []
 
 
 async def test_a_combination_reads_nothing_of_the_history_before_its_packs(git_disk: GitTestDisk) -> None:
