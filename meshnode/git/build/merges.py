@@ -62,7 +62,7 @@ class GitMerges:
 
     async def relate(self, ours: ObjectId, theirs: ObjectId) -> MergeRelation:
         """How two commits lie to each other."""
-        base = await self.workers.ask(self.workshop.source, "merge_base", ours, theirs)
+        base = await self.workers.ask(await self.workshop.source(), "merge_base", ours, theirs)
         if base is not None:
             return MergeRelation.of(ours, theirs, ObjectId(base))
         done = await self.workshop.git(["merge-base", ours, theirs], what="find a merge base", expected={0, 1})
@@ -72,7 +72,7 @@ class GitMerges:
         self, ours: ObjectId, theirs: ObjectId, favour: Favour, *, is_unrelated_allowed: bool = False
     ) -> MergedTree:
         """Merge two commits. Raises InvalidRequest: they share no history."""
-        known = await merge_commits(self.workers, self.workshop.source, ours, theirs, is_kept=True)
+        known = await merge_commits(self.workers, await self.workshop.source(), ours, theirs, is_kept=True)
         if known.merge is not None:
             return await self._kept(known.merge)
         if not is_unrelated_allowed:
@@ -89,7 +89,7 @@ class GitMerges:
         self, base: ObjectId | None, ours: ObjectId, theirs: ObjectId, favour: Favour = Favour.NONE
     ) -> MergedTree:
         """Merge what was done to `base` (None: an empty tree) into `ours`."""
-        known = await merge_trees(self.workers, self.workshop.source, base, ours, theirs)
+        known = await merge_trees(self.workers, await self.workshop.source(), base, ours, theirs)
         if known is not None:
             return await self._kept(known)
         if base is None:
@@ -169,7 +169,7 @@ class GitMerges:
         base = by_number.get(1)
         sides = [ours.oid, None if base is None or base.mode not in _REGULAR else base.oid, theirs.oid]
         contents = [b"" if oid is None else await self.workshop.read(oid, ObjectKind.BLOB) for oid in sides]
-        with TemporaryDirectory(dir=self.workshop.path) as folder:
+        with TemporaryDirectory(dir=await self.workshop.directory()) as folder:
             paths = [Path(folder) / name for name in ("ours", "base", "theirs")]
             for path, content in zip(paths, contents, strict=True):
                 await on_disk(path.write_bytes, content)

@@ -34,7 +34,8 @@ class GitPatches:
 
     async def split(self, mailbox: AsyncIterator[bytes], count_max: int) -> list[Patch]:
         """Take a mailbox in, and apart."""
-        box, folder = self.workshop.path / "mailbox", self.workshop.path / "mails"
+        directory = await self.workshop.directory()
+        box, folder = directory / "mailbox", directory / "mails"
         with disk_errors():
             folder.mkdir()
             file: BinaryIO = box.open("wb")
@@ -60,7 +61,7 @@ class GitPatches:
 
     async def apply(self, tree: ObjectId, patch: Patch) -> MergedTree:
         """Apply a patch to a tree, merging where it does not fit as it is. Raises InvalidRequest."""
-        index = {"GIT_INDEX_FILE": str(self.workshop.path / "index")}
+        index = {"GIT_INDEX_FILE": str(await self.workshop.directory() / "index")}
         await self.workshop.git(["read-tree", tree], what="read a tree", environment=index)
         plain = await self.workshop.git(
             ["apply", "--cached", "--whitespace=nowarn", patch.path],

@@ -3,6 +3,9 @@
     <data>/incoming/<repository>.workshop.<n>/    bare, without references; borrows the replica's objects
     open -> blobs, trees, commits (loose, never synced) -> pack -> the way of a push -> removed
 
+The directory is made only when git or a worker has to see something, or much was written; until then objects are held in memory
+(`held_objects.py`). So a commit of some files costs no file and no process.
+
 A workshop holds no promise, as a quarantine holds none: it goes after its operation, behind the answer, and a node that
 starts throws every one away. Git commands run in it see the replica's objects through its alternates and write to it only.
 
@@ -27,6 +30,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import OperationSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.build.commit_objects import format_commit, format_tag, parse_commit
+from meshnode.git.build.held_objects import HeldObjects
 from meshnode.git.build.loose import read_loose, write_loose_blob, write_loose_objects
 from meshnode.git.build.tree_edits import TreeEdits
 from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_errors, disk_full, on_disk, remove_tree
@@ -37,7 +41,7 @@ from meshnode.git.process.queries import PLAIN
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.replica_files import ReplicaFiles
-from meshnode.ports import CommitFacts, Merges, NewCommit, NewTag, ObjectKind, Objects, Patches, TreeAction
+from meshnode.ports import CommitFacts, Merges, NewCommit, NewTag, ObjectKind, Objects, Patches, RawObject, TreeAction
 
 INLINE_BYTES_MAX: Final = 1 << 20
 """A file up to this is kept in memory until it is whole; a larger one goes to the disk first."""
@@ -83,43 +87,37 @@ class GitWorkshops:
     @asynccontextmanager
     async def open(self, key: ReplicaKey, object_format: str) -> AsyncIterator[GitWorkshop]:
         """An empty workshop, removed after its end, which nobody waits for. Raises Overloaded."""
-        repository = self._replicas.layout.repository(key)
-        async with self._place(key) as path:
-
-            def make() -> None:
-                shared = [*alternates_of(repository), repository / "objects"]
-                write_skeleton(path, object_format, "".join(f"{objects}\n" for objects in shared))
-
-            await on_disk(make)
-            yield GitWorkshop(
-                commands=self._replicas.commands,
-                objects=self._objects,
-                settings=self._settings,
-                key=key,
-                object_format=object_format,
-                path=path,
-                source=repository,
-                merging=self._merging,
-                patching=self._patching,
-            )
-
-    @asynccontextmanager
-    async def _place(self, key: ReplicaKey) -> AsyncIterator[Path]:
         path = self._replicas.new_workshop(key, self._settings.workshops_max)
+        workshop = GitWorkshop(
+            commands=self._replicas.commands,
+            objects=self._objects,
+            settings=self._settings,
+            key=key,
+            object_format=object_format,
+            path=path,
+            repository=self._replicas.layout.repository(key),
+            merging=self._merging,
+            patching=self._patching,
+            held=HeldObjects(object_format),
+        )
         try:
-            yield path
+            yield workshop
         finally:
             self._replicas.end_workshop(path)
-            removal = asyncio.get_running_loop().run_in_executor(self._remover, _remove, path)
-            self._removals.add(removal)
-            removal.add_done_callback(self._removals.discard)
-            if len(self._removals) > REMOVALS_MAX:
-                await asyncio.wait([removal])
+            if workshop.held is None:
+                await self._begin_removal(path)
+
+    async def _begin_removal(self, path: Path) -> None:
+        removal = asyncio.get_running_loop().run_in_executor(self._remover, _remove, path)
+        self._removals.add(removal)
+        removal.add_done_callback(self._removals.discard)
+        if len(self._removals) > REMOVALS_MAX:
+            await asyncio.wait([removal])
 
 
 @dataclass(kw_only=True)
 class GitWorkshop:
-    """Implements `ports.Workshop`."""
+    """Implements `ports.Workshop`. Does one thing at a time."""
 
     commands: GitCommands
     objects: Objects
@@ -127,10 +125,12 @@ class GitWorkshop:
     key: ReplicaKey
     object_format: str
     path: Path
-    source: Path
-    """Where workers read: the replica, which they have open and warm, until something may have been written here; then `path`."""
+    """Not there before `directory`."""
+    repository: Path
     merging: Callable[[GitWorkshop], Merges]
     patching: Callable[[GitWorkshop], Patches]
+    held: HeldObjects | None
+    """None from the moment that the directory is being made."""
     _bytes_taken: int = 0
 
     @property
@@ -162,12 +162,11 @@ class GitWorkshop:
                 if len(data) > INLINE_BYTES_MAX:
                     if spool is None:
                         with disk_errors():
-                            spool = TemporaryFile(dir=self.path)  # noqa: SIM115 - closed below, and has no name
+                            spool = TemporaryFile(dir=await self.directory())  # noqa: SIM115 - closed below, and has no name
                     await on_disk(spool.write, bytes(data))
                     data.clear()
             if spool is None:
                 return await self._write(ObjectKind.BLOB, bytes(data))
-            self.source = self.path
             await on_disk(_rewind, spool, bytes(data))
             return await on_disk(write_loose_blob, self._own_objects, self.object_format, spool, size)
         finally:
@@ -202,12 +201,14 @@ class GitWorkshop:
 
     async def write_all(self, contents: Sequence[tuple[ObjectKind, bytes]]) -> list[ObjectId]:
         """Write objects; their ids, in order."""
-        self.source = self.path
+        if self.held is not None and (oids := self.held.add(contents)) is not None:
+            return oids
+        await self.directory()
         return await on_disk(write_loose_objects, self._own_objects, self.object_format, contents)
 
     async def read(self, oid: ObjectId, kind: ObjectKind) -> bytes:
         """The content of an object. Raises NotFound: there is none of that kind."""
-        own = await on_disk(read_loose, self._own_objects, oid)
+        own = await on_disk(read_loose, self._own_objects, oid) if self.held is None else self.held.contents.get(oid)
         if own is not None:
             found, data = own
         else:
@@ -221,8 +222,11 @@ class GitWorkshop:
 
     async def pack(self, tip: ObjectId, haves: Sequence[ObjectId]) -> AsyncIterator[bytes]:
         """A thin pack of what is new; git is stopped when the iterator is closed."""
+        if self.held is not None and (whole := await self.held.pack(tip, haves, self._read_replica)):
+            yield whole
+            return
         process = await self.commands.open(
-            _PACK, git_dir=self.path, environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=CONFIG
+            _PACK, git_dir=await self.directory(), environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=CONFIG
         )
         async with process:
             process.feed("".join([f"{tip}\n", *(f"^{oid}\n" for oid in haves)]).encode())
@@ -232,6 +236,17 @@ class GitWorkshop:
                 raise failure_in("pack what was built", process.returncode or 0, process.stderr_tail, self.path)
 
     # ------------------------------------------------------------ for what is built on this
+
+    async def directory(self) -> Path:
+        """The workshop as a repository, with all that was written; it is made now where it is not there."""
+        held, self.held = self.held, None
+        if held is not None:
+            await on_disk(self._make, held)
+        return self.path
+
+    async def source(self) -> Path:
+        """Where workers read: the replica, which they have open and warm, until something may have been written here."""
+        return self.repository if self.held is not None and not self.held.contents else await self.directory()
 
     async def git(
         self,
@@ -248,10 +263,9 @@ class GitWorkshop:
         Raises:
             InvalidRequest, Corrupt, Overloaded: git gave another exit code.
         """
-        self.source = self.path
         done = await self.commands.run(
             args,
-            git_dir=self.path,
+            git_dir=await self.directory(),
             stdin=stdin,
             environment={**PLAIN, **environment},
             deadline_ms=STEP_MS,
@@ -265,6 +279,14 @@ class GitWorkshop:
     @property
     def _own_objects(self) -> Path:
         return self.path / "objects"
+
+    def _make(self, held: HeldObjects) -> None:
+        shared = [*alternates_of(self.repository), self.repository / "objects"]
+        write_skeleton(self.path, self.object_format, "".join(f"{objects}\n" for objects in shared))
+        write_loose_objects(self._own_objects, self.object_format, held.contents.values())
+
+    async def _read_replica(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
+        return await self.objects.read(self.key, oids, bytes_max=bytes_max)
 
     async def _write(self, kind: ObjectKind, data: bytes) -> ObjectId:
         (oid,) = await self.write_all([(kind, data)])

@@ -234,10 +234,10 @@ def object_id(object_format: str, kind: str, content: bytes) -> ObjectId:
     return ObjectId(HASHES[object_format](whole, usedforsecurity=False).hexdigest())
 
 
-def format_entry(kind: str, content: bytes) -> bytes:
-    """An object as a pack holds it, whole."""
+def format_entry(kind: str, content: bytes, level: int = 1) -> bytes:
+    """An object as a pack holds it, whole; `level` is zlib's."""
     size = len(content)
-    level = 0 if kind == "tree" and size <= _STORED_BYTES_MAX else 1
+    level = 0 if kind == "tree" and size <= _STORED_BYTES_MAX else level
     byte = _CODES[kind] << 4 | size & 15
     size >>= 4
     header = bytearray()

@@ -127,9 +127,9 @@ async def full_site(tmp_path: Path) -> AsyncIterator[Site]:
     await made.close()
 
 
-def loose(workshop: GitWorkshop) -> set[str]:
+async def loose(workshop: GitWorkshop) -> set[str]:
     """The kinds of what lies in a workshop, and how many of each."""
-    oids = ["".join(path.parts[-2:]) for path in (workshop.path / "objects").glob("??/*")]
+    oids = ["".join(path.parts[-2:]) for path in (await workshop.directory() / "objects").glob("??/*")]
     kinds = [git("cat-file", "-t", oid, path=workshop.path).decode().strip() for oid in oids]
     return {f"{kinds.count(kind)} {kind}" for kind in kinds}
 
@@ -232,7 +232,7 @@ async def test_merge_in_a_workshop_leaves_its_trees_there_and_no_commits(site: S
     async with site.workshops.open(KEY, site.object_format) as workshop:
         assert await workshop.merges.relate(site.oids["new"], site.oids["newer"]) is MergeRelation.DIVERGED
         merged = await workshop.merges.merge(site.oids["new"], site.oids["newer"], Favour.NONE)
-        assert loose(workshop) == {"2 tree"}
+        assert await loose(workshop) == {"2 tree"}
         assert git("ls-tree", "-r", "--name-only", merged.tree, path=workshop.path).split() == [
             b"a/new",
             b"a/newer",
@@ -252,15 +252,15 @@ async def test_steps_go_on_from_trees_of_the_workshop_whoever_wrote_them(site: S
     async with site.workshops.open(KEY, site.object_format) as workshop:
         first = (await workshop.merges.merge_trees(base, new, newer)).tree
         second = (await workshop.merges.merge_trees(base, first, top)).tree
-        assert (loose(workshop) == {"3 tree"}) is is_by_worker
+        assert (await loose(workshop) == {"3 tree"}) is is_by_worker
         text = await workshop.merges.merge_trees(base, second, end)
-        assert (loose(workshop) == {"1 blob", "4 tree"}) is is_by_worker
+        assert (await loose(workshop) == {"1 blob", "4 tree"}) is is_by_worker
         assert [note.kind for note in text.notes] == ["Auto-merging"]
         third = await workshop.merges.merge_trees(base, text.tree, middle)
         assert not third.conflicts
-        assert any("commit" in kind for kind in loose(workshop)) is not is_by_worker
+        assert any("commit" in kind for kind in await loose(workshop)) is not is_by_worker
         by_git = await workshop.merges.merge_trees(long, edited, moved)
-        assert any("commit" in kind for kind in loose(workshop))
+        assert any("commit" in kind for kind in await loose(workshop))
         assert not by_git.conflicts
         assert by_git.tree == (await workshop.merges.merge_trees(long, moved, edited)).tree
         back = (await workshop.merges.merge_trees(newer, third.tree, base)).tree

@@ -28,10 +28,10 @@ KEY = ReplicaKey(PartitionId(1), RepositoryId("0" * 32))
 class Site:
     """A replica and its workshops."""
 
-    def __init__(self, data: Path, settings: OperationSettings) -> None:
+    def __init__(self, data: Path, settings: OperationSettings, object_format: str = "sha1") -> None:
         commands = GitCommands()
         self.replicas = ReplicaFiles(data, commands, ReplicationSettings(), lambda _: None)
-        self.path = build_repository(self.replicas.layout.repository(KEY))
+        self.path = build_repository(self.replicas.layout.repository(KEY), object_format=object_format)
         self.incoming = self.replicas.layout.workshop(KEY, 0).parent
         self.incoming.mkdir(parents=True)
         self.pool = ObjectPool(commands, self.replicas.layout)
@@ -53,7 +53,7 @@ async def test_only_so_many_workshops_are_open_and_each_place_comes_back(tmp_pat
     site = Site(tmp_path, OperationSettings(workshops_max=2))
     async with AsyncExitStack() as stack:
         for _ in range(2):
-            await stack.enter_async_context(site.workshops.open(KEY, "sha1"))
+            await (await stack.enter_async_context(site.workshops.open(KEY, "sha1"))).directory()
         with pytest.raises(Overloaded, match="too many operations") as refusal:
             await stack.enter_async_context(site.workshops.open(KEY, "sha1"))
         assert refusal.value.fields["count_max"] == 2
@@ -69,7 +69,7 @@ async def test_more_workshops_than_may_wait_to_be_removed_all_go(tmp_path: Path)
     site = Site(tmp_path, OperationSettings(workshops_max=2 * REMOVALS_MAX))
     async with AsyncExitStack() as stack:
         for _ in range(REMOVALS_MAX + REMOVERS):
-            await stack.enter_async_context(site.workshops.open(KEY, "sha1"))
+            await (await stack.enter_async_context(site.workshops.open(KEY, "sha1"))).directory()
     assert len(list(site.incoming.iterdir())) <= REMOVALS_MAX
     await site.workshops.close()
     assert list(site.incoming.iterdir()) == []
@@ -81,12 +81,13 @@ async def test_workshop_that_cannot_be_made_leaves_its_place_to_others(tmp_path:
     site.incoming.write_text("in the way")
     for _ in range(2):
         with pytest.raises(Exception, match="file operation failed"):
-            async with site.workshops.open(KEY, "sha1"):
-                pass
+            async with site.workshops.open(KEY, "sha1") as workshop:
+                await workshop.directory()
     site.incoming.unlink()
     site.incoming.mkdir()
-    async with site.workshops.open(KEY, "sha1"):
-        assert len(list(site.incoming.iterdir())) == 1
+    async with site.workshops.open(KEY, "sha1") as workshop:
+        assert list(site.incoming.iterdir()) == []
+        assert [await workshop.directory()] == list(site.incoming.iterdir())
     await site.workshops.close()
 
 
