@@ -220,6 +220,16 @@ def decode_round(value: bytes) -> Round:
     return decode(value, "round", _round)
 
 
+def decode_request_keys(value: bytes) -> list[str]:
+    """The request keys of a round's writes, out of its JSON, whose edits are not looked at. Raises Corrupt."""
+    return decode(value, "round", _request_keys)
+
+
+def _request_keys(fields: Fields) -> list[str]:
+    shares = fields.items("shares") if fields.has("shares") else ()
+    return [_share(item).request_key for item in shares] or [fields.text("request_key")]
+
+
 def _round(fields: Fields) -> Round:
     fork_generation = fields.optional_number("fork_generation")
     edits = tuple(_edit(item) for item in fields.items("edits"))

@@ -70,7 +70,7 @@ async def replace_replica(replicas: ReplicaFiles, state: ReplicaState, filling: 
     kept = tuple(one for one in prepared if one.base_generation >= state.generation)
     dropped = tuple(one for one in prepared if one.base_generation < state.generation)
     await on_disk(_end, replicas, replace(state, prepared=()), dropped, filling.history)
-    replicas.snapshots.drop(key)
+    replicas.forget(key)
     replicas.remember(replace(state, prepared=kept))
     if quarantine is not None:
         await drop_quarantine(replicas, key, quarantine)

@@ -20,7 +20,7 @@ from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import BEGINNING, Generation
-from meshnode.core.round import Round, decode_round, encode_round
+from meshnode.core.round import Round, decode_request_keys, decode_round, encode_round
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import read_file, sync_directory, write_durable
 
@@ -130,6 +130,10 @@ class History:
                         return write
         return None
 
+    def request_keys(self) -> list[str]:
+        """Those of all writes. Raises Corrupt."""
+        return [key for line in self._lines() for key in decode_request_keys(_body_of(line, self._path))]
+
     def _read_tail(self) -> tuple[int, bytes | None]:
         try:
             descriptor = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)
@@ -185,10 +189,14 @@ def format_line(round_: Round, encoded: bytes = b"") -> bytes:
 
 
 def _parse_line(line: bytes, path: Path) -> Round:
+    return decode_round(_body_of(line, path))
+
+
+def _body_of(line: bytes, path: Path) -> bytes:
     checksum, _, body = line.partition(b" ")
     if checksum != _checksum(body):
         raise Corrupt("history has a damaged line", path=str(path))
-    return decode_round(body)
+    return body
 
 
 def _base_of(line: bytes) -> int:

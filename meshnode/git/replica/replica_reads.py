@@ -8,6 +8,7 @@ import os
 from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -63,9 +64,18 @@ class GitReplicaReader:
         self, key: ReplicaKey, request_key: str, actor: str, after: Generation = BEGINNING
     ) -> Round | None:
         """The newest applied round with this request key of this actor; none has the key ""."""
-        if not request_key or await self._replicas.load(key) is None:
+        state = await self._replicas.load_state(key) if request_key else None
+        if state is None:
+            return None
+        if not await self._replicas.request_keys.may_have(state, request_key, after, partial(self._request_keys, key)):
+            return None
+        if await self._replicas.load(key) is None:
             return None
         return await on_disk(self._replicas.history(key).find_request, request_key, actor, after)
+
+    async def _request_keys(self, key: ReplicaKey) -> list[str]:
+        await self._replicas.load(key)
+        return await on_disk(self._replicas.history(key).request_keys)
 
     async def digest_on_disk(self, key: ReplicaKey) -> RefsDigest:
         """The digest of what the files say now. Raises RepositoryNotFound, Corrupt."""

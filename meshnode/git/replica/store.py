@@ -282,6 +282,7 @@ class GitReplicaStore:
                 await on_disk(self._steps.settle, key, journalled, edits)
             after = state_after(state, round_)
             await self._move_snapshot(round_)
+            self._replicas.request_keys.note(round_)
             self._replicas.remember(after)
             return after
 
