@@ -102,6 +102,21 @@ class LoggedSharedRounds(Logged):
         assert "packed-refs" in site.stores.replicas.redo._segments.names_of(KEY)
 
 
+class LoggedDeletes(Logged):
+    """References come without objects and go, loose and packed; the name of one that went becomes a directory."""
+
+    async def act(self, site: Site) -> None:
+        writes, first = self.writes, site.objects.first
+        names = [RefName(f"refs/heads/w{number}") for number in range(EDITS_MIN)]
+        await self.create(site)
+        await site.stores.reader.snapshot(KEY)
+        for changes in ({SIDE: first, NESTED: first}, dict.fromkeys(names, first), {NESTED: None, names[0]: None}):
+            await site.publish(writes, await site.vote(writes.update(changes)))
+        assert NESTED in site.stores.replicas.redo._segments.names_of(KEY)
+        for changes in ({SIDE: None}, {f"{SIDE}/below": first}):
+            await site.publish(writes, await site.vote(writes.update(changes)))
+
+
 class LoggedDeferred(Logged):
     """Files of three rounds are deferred, and their packs become one, while a vote is open; then that one's are, too."""
 

@@ -9,6 +9,7 @@ from tests.crash.logged import (
     LoggedCombine,
     LoggedCreate,
     LoggedDeferred,
+    LoggedDeletes,
     LoggedFamily,
     LoggedInheritance,
     LoggedLazily,
@@ -104,6 +105,7 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
         LoggedCombine,
         LoggedPacking,
         LoggedInheritance,
+        LoggedDeletes,
         LoggedFamily,
     )
 }

@@ -81,7 +81,7 @@ def lock_packed(
     held: ExitStack, git_dir: Path, edits: Sequence[RefEdit], opening: Opening, bytes_max: int = PACKED_BYTES_MAX
 ) -> Repacked | None:
     """Lock packed-refs until `held` ends; None unless it could be, is no longer than `bytes_max`, and each reference is at its
-    edit's `old`. `opening` gives the pack that the edits lead into.
+    edit's `old`. `opening` gives the pack with the annotated tags that the edits lead to.
     """
     peeled = _peeled(edits, opening)
     if peeled is None:
@@ -102,14 +102,17 @@ def lock_packed(
     if records is None or any(map(_is_below_file, new)) or not _fits(records, edits, loose):
         return None
     for edit in edits:
-        records[edit.name.encode()] = f"{edit.new} {edit.name}\n".encode() + peeled.get(edit.name, b"")
+        if edit.new is None:
+            records.pop(edit.name.encode(), None)
+        else:
+            records[edit.name.encode()] = f"{edit.new} {edit.name}\n".encode() + peeled.get(edit.name, b"")
     return Repacked(lock, HEADER + b"".join([records[name] for name in sorted(records)]), list(loose))
 
 
 def _peeled(edits: Sequence[RefEdit], opening: Opening) -> dict[RefName, bytes] | None:
     """The lines that say what annotated tags lead to; None where the pack does not tell."""
     lines: dict[RefName, bytes] = {}
-    others = [edit for edit in edits if not edit.name.startswith("refs/heads/")]
+    others = [edit for edit in edits if edit.new and not edit.name.startswith("refs/heads/")]
     if not others:
         return lines
     try:

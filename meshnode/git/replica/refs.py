@@ -143,8 +143,8 @@ def list_loose(git_dir: Path) -> tuple[list[RefName], list[str]]:
 
 
 def has_loose(git_dir: Path, count: int) -> bool:
-    """Whether at least so many references are loose; it needs no lock."""
-    return sum(1 for _ in islice(_loose_names(git_dir, "refs"), count)) == count
+    """Whether at least so many references are loose, or have left an empty directory; it needs no lock."""
+    return sum(1 for _ in islice(_loose_names(git_dir, "refs", has_empty=True), count)) == count
 
 
 def pack_loose(git_dir: Path, refs: Mapping[RefName, RefValue], peeled: Mapping[RefName, ObjectId], most: int) -> int:
@@ -231,17 +231,20 @@ def _loose_values(git_dir: Path, directory: str) -> Iterator[tuple[RefName, str]
             yield name, text
 
 
-def _loose_names(git_dir: Path, directory: str) -> Iterator[RefName]:
+def _loose_names(git_dir: Path, directory: str, *, has_empty: bool = False) -> Iterator[RefName]:
+    """`has_empty`: with the directories that `list_loose` finds empty."""
     try:
         entries = list(os.scandir(git_dir / directory))
     except (FileNotFoundError, NotADirectoryError):
         return
+    if has_empty and not entries and directory.count("/") > 1:
+        yield RefName(directory)
     for entry in entries:
         name = f"{directory}/{entry.name}"
         if not name.isascii():
             _check_utf8(name)
         if entry.is_dir(follow_symlinks=False):
-            yield from _loose_names(git_dir, name)
+            yield from _loose_names(git_dir, name, has_empty=has_empty)
         elif not name.endswith(".lock"):
             yield RefName(name)
 

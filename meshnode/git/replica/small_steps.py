@@ -5,7 +5,7 @@
               where branches move all the time: the same is deferred, with no look at the references and no sync of its own
 
 Each step says False where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
-references that git moves, a long packed-refs, a history that is rewritten. The caller holds the replica's lock.
+references that git moves (to what neither the pack brings nor a branch names), a long packed-refs, a history that is rewritten. The caller holds the replica's lock.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
-from meshnode.base.ids import HEAD, RefName, symbolic_target
+from meshnode.base.ids import HEAD, SYMBOLIC, RefName, RefValue
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import Round
 from meshnode.git.disk.files import disk_errors
@@ -28,7 +28,8 @@ from meshnode.git.replica.history import format_line
 from meshnode.git.replica.joined_packs import PACKS
 from meshnode.git.replica.journal import HASH_BYTES, JournalRecord, format_record, parse_record
 from meshnode.git.replica.loose_refs import are_in, lock_at_start
-from meshnode.git.replica.packed_edits import EDITS_MIN, PACKED_REFS, lock_packed
+from meshnode.git.replica.pack_writer import write_pack
+from meshnode.git.replica.packed_edits import EDITS_MIN, PACKED_REFS, Opening, lock_packed
 from meshnode.git.replica.packs import open_pack_of
 from meshnode.git.replica.ref_lock import RefLock
 from meshnode.git.replica.refs import format_value
@@ -45,10 +46,12 @@ CROWD: Final = 4
 """Steps in one batch from which on writers wait for each other's files."""
 _NAME_BYTES_MAX: Final = 250
 """A reference that is no longer can be a file, and so can its lock."""
+_BRANCHES: Final = "refs/heads/"
 _JOURNAL: Final = "mesh/journal"
 _HISTORY: Final = "mesh/history"
 _NEW: Final = [*(FileState(f"{name}/", b"") for name in (*DIRECTORIES, "mesh", _JOURNAL)), FileState(_HISTORY, b"")]
 
+_Refs = Mapping[RefName, RefValue]
 _Locked = tuple[list[FileState], Mapping[RefName, RefLock]]
 """What the files of references are to be, and the locks that become some of them."""
 
@@ -75,7 +78,7 @@ class SmallSteps:
         if not self._is_small(round_):
             return False
         with disk_errors():
-            return await self._batches.begin(self._publish(round_))
+            return await self._batches.begin(self._publish(round_, self._base_of(round_)))
 
     def _prepare(self, round_: Round, files: list[FileState], *, is_first: bool) -> Generator[None, None, bool]:
         if is_first:
@@ -86,14 +89,14 @@ class SmallSteps:
         yield from self._redo.promise(round_.key, files)
         return True
 
-    def _publish(self, round_: Round) -> Generator[None, None, bool]:
+    def _publish(self, round_: Round, base: _Refs) -> Generator[None, None, bool]:
         key, kept = round_.key, f"{_JOURNAL}/{round_.round_id}"
         record = self._redo.read(key, f"{kept}.json")
         if record is None or self._replicas.history(key).is_too_long(round_.generation):
             return False
         pack_id, encoded = parse_record(record, round_.round_id)
         objects = self._plan_objects(round_, kept, pack_id) if pack_id else []
-        if objects is None:
+        if objects is None or not _has_targets(round_, objects, base) or self._is_below_logged(round_):
             return False
         line, gone = format_line(round_, encoded), FileState(f"{kept}.json", None)
         if _moves_branches(round_) and self._redo.may_defer(key, is_crowded=self._batches.together >= CROWD):
@@ -114,15 +117,10 @@ class SmallSteps:
     def _lock_refs(self, held: ExitStack, round_: Round, objects: Sequence[FileState]) -> _Locked | None:
         """Lock what a round changes of the references until `held` ends; None unless they are where it starts."""
         git_dir = self._layout.repository(round_.key)
-        if len(round_.edits) < EDITS_MIN:
+        if not _is_packed(round_.edits):
             locks = lock_at_start(held, git_dir, round_.edits)
             return None if locks is None else (_plan_refs(round_.edits), locks)
-        if not objects:
-            return None
-        opening = partial(
-            open_pack_of, objects[0].data or b"", objects[1].data or b"", HASH_BYTES[round_.object_format]
-        )
-        packed = lock_packed(held, git_dir, round_.edits, opening, PACKED_BYTES_MAX)
+        packed = lock_packed(held, git_dir, round_.edits, _opening(round_, objects), PACKED_BYTES_MAX)
         if packed is None:
             return None
         files = [FileState(PACKED_REFS, packed.data), *(FileState(edit.name, None) for edit in packed.hiding)]
@@ -132,12 +130,31 @@ class SmallSteps:
         """Whether both steps are likely to go by the log: else the second would sync what the first has not."""
         if round_.inherited or not self._redo.is_open():
             return False
-        if len(round_.edits) < EDITS_MIN:
-            return all(edit.name == HEAD or (round_.has_pack and _is_plain(edit)) for edit in round_.edits)
+        if _is_packed(round_.edits):
+            known = self._replicas.snapshots.peek(round_.key)
+            if not round_.base_generation or known is None or len(known.refs) + len(round_.edits) > PACKED_REFS_MAX:
+                return False
+            if any(edit.name == HEAD for edit in round_.edits):
+                return False
+        edits = [edit for edit in round_.edits if edit.name != HEAD]
+        return all(map(_is_plain, edits)) and (round_.has_pack or not _beyond_branches(edits, self._base_of(round_)))
+
+    def _base_of(self, round_: Round) -> _Refs:
+        """The references that a round begins with, where they are few and in memory; else none."""
         known = self._replicas.snapshots.peek(round_.key)
-        if not round_.has_pack or known is None or len(known.refs) + len(round_.edits) > PACKED_REFS_MAX:
-            return False
-        return round_.base_generation > 0 and all(edit.name != HEAD and _is_plain(edit) for edit in round_.edits)
+        if known is None or known.generation != round_.base_generation or len(known.refs) > PACKED_REFS_MAX:
+            return {}
+        return known.refs
+
+    def _is_below_logged(self, round_: Round) -> bool:
+        """Whether the log has the file of a deleted reference where another needs a directory: a start could not make both so."""
+        for edit in round_.edits:
+            name: str = edit.name
+            while name.count("/") > 2:
+                name = name.rpartition("/")[0]
+                if self._redo.names(round_.key, name):
+                    return True
+        return False
 
     def _plan_journal(self, round_: Round) -> list[FileState]:
         """The files of a round in the journal; none where it is not for the log."""
@@ -153,12 +170,11 @@ class SmallSteps:
         return [FileState(f"{kept}.pack", whole.data), FileState(f"{kept}.idx", whole.index), record]
 
     def _plan_objects(self, round_: Round, kept: str, pack_id: str) -> list[FileState] | None:
-        """A pack goes from the journal to where git looks; None where it is not for the log, or lacks what references are to name."""
+        """A pack goes from the journal to where git looks; None where it is not for the log."""
         if not self._redo.is_unwritten(round_.key, f"{kept}.pack") and not self._redo.names(round_.key, f"{kept}.pack"):
             return None  # it came another way and may be large, or has been synced
         pack, index = self._redo.read(round_.key, f"{kept}.pack"), self._redo.read(round_.key, f"{kept}.idx")
-        edits = [edit for edit in round_.edits if edit.name != HEAD]
-        if not pack or not index or not are_in(edits, open_pack_of(pack, index, HASH_BYTES[round_.object_format])):
+        if not pack or not index:
             return None
         seen = f"{PACKS}{pack_id}"
         gone = [FileState(f"{kept}.pack", None), FileState(f"{kept}.idx", None)]
@@ -169,15 +185,41 @@ class SmallSteps:
         ]
 
 
+def _opening(round_: Round, objects: Sequence[FileState]) -> Opening:
+    """What opens the pack among a round's files; an empty one where it has none."""
+    whole = None if objects else write_pack({}, round_.object_format)
+    pack, index = (whole.data, whole.index) if whole else (objects[0].data, objects[1].data)
+    return partial(open_pack_of, pack or b"", index or b"", HASH_BYTES[round_.object_format])
+
+
+def _has_targets(round_: Round, objects: Sequence[FileState], base: _Refs) -> bool:
+    """Whether all that references are to name is known to be there, and of a kind that they may name."""
+    edits = [edit for edit in round_.edits if edit.name != HEAD and edit.new is not None]
+    opening = _opening(round_, objects)
+    return are_in(edits, opening()) or are_in(_beyond_branches(edits, base), opening())
+
+
+def _beyond_branches(edits: Sequence[RefEdit], base: _Refs) -> list[RefEdit]:
+    """The edits that lead to something which no branch names: what one does is a commit, and is there."""
+    tips = {value for name, value in base.items() if name.startswith(_BRANCHES)} if edits else ()
+    return [edit for edit in edits if edit.new is not None and edit.new not in tips]
+
+
+def _is_packed(edits: Sequence[RefEdit]) -> bool:
+    """Whether packed-refs is written anew: for many references, and for one that goes and may stand there."""
+    return len(edits) >= EDITS_MIN or any(edit.new is None and edit.name != HEAD for edit in edits)
+
+
 def _moves_branches(round_: Round) -> bool:
     """Whether a round only moves a few branches that are there: no name can be in another's way, and no tag is to be read."""
     edits = round_.edits
-    is_moving = all(edit.old is not None and edit.name.startswith("refs/heads/") for edit in edits)
+    is_moving = all(edit.old and edit.new and edit.name.startswith(_BRANCHES) for edit in edits)
     return round_.has_pack and 0 < len(edits) < EDITS_MIN and is_moving
 
 
 def _is_plain(edit: RefEdit) -> bool:
-    return edit.new is not None and symbolic_target(edit.new) is None and len(edit.name.encode()) <= _NAME_BYTES_MAX
+    is_symbolic = (edit.old or "").startswith(SYMBOLIC) or (edit.new or "").startswith(SYMBOLIC)
+    return not is_symbolic and len(edit.name.encode()) <= _NAME_BYTES_MAX
 
 
 def _plan_refs(edits: Sequence[RefEdit]) -> list[FileState]:

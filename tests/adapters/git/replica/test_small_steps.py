@@ -62,12 +62,12 @@ class Node:
     def log(self) -> list[Path]:
         return sorted((self.data / "redo").iterdir())
 
-    async def vote(self, *others: str) -> Round:
-        """Prepare a push of one commit, to `others` as well; the first one creates."""
+    async def vote(self, *others: str, changes: dict | None = None) -> Round:
+        """Prepare a push of one commit, to `others` as well and behind other `changes`; the first one creates."""
         file = make_file(str(self.tip).encode())
         tree = make_tree({"a": file})
         commit = make_commit(None, "text", tree)
-        changes = {MAIN: commit.oid} if self.tip else {HEAD: symbolic(MAIN), MAIN: commit.oid}
+        changes = {**(changes or {}), MAIN: commit.oid} if self.tip else {HEAD: symbolic(MAIN), MAIN: commit.oid}
         changes |= dict.fromkeys(others, commit.oid)
         round_ = self.writes.draft(WriteKind.UPDATE if self.tip else WriteKind.CREATE, changes, has_pack=True)
         small = await self.stores.packs.read_first(make_pack([file, tree, commit]), "sha1", [commit.oid])
