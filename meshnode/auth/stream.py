@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from types import TracebackType
 from typing import Any, Self, cast
 
@@ -71,6 +71,8 @@ class SignedStream:
         self._source_error: Exception | None = None
         self._is_request_complete = False
         self._is_over = False
+        self.on_answered: Callable[[], None] = lambda: None
+        """Called when the whole answer has proved to be the peer's."""
 
     @property
     def is_over(self) -> bool:
@@ -256,6 +258,7 @@ class SignedStream:
                 was_answered=False,
             )
         self._trust.check_ok(self._signed, detail, trailing, request=self._request, response=self._response)
+        self.on_answered()
 
     async def _break_off(self) -> None:
         self._is_over = True

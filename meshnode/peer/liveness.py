@@ -115,7 +115,7 @@ class WatchedChannel:
             )
         finally:
             self._unary -= 1
-        self._answers += 1
+        self._note_answer()
         return answer
 
     def stream(
@@ -128,6 +128,7 @@ class WatchedChannel:
     ) -> SignedStream:
         """Prepare a call with streams; it raises CallFailed where the node falls silent."""
         stream = self._channel.stream(method, messages, timeout_ms=timeout_ms, metadata=metadata)
+        stream.on_answered = self._note_answer
         self._streams.add(stream)
         self._keep_watch()
         return stream
@@ -139,6 +140,9 @@ class WatchedChannel:
             watch.cancel()
             await asyncio.wait({watch})
         await self._channel.close()
+
+    def _note_answer(self) -> None:
+        self._answers += 1
 
     def _keep_watch(self) -> None:
         if self._watch is None or self._watch.done():

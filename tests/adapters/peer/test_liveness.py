@@ -119,6 +119,14 @@ async def test_a_call_waits_as_long_as_its_node_answers_others(way: Way) -> None
     await waiting
 
 
+@pytest.mark.parametrize("kind", ["unary", "pack"])
+async def test_any_answer_spares_the_health_call(way: Way, kind: str) -> None:
+    watched = await way.peers._channels.to(N2)
+    before = watched._answers
+    await CALLS[kind](way)
+    assert watched._answers == before + 1
+
+
 async def test_a_node_that_has_lost_its_lease_is_waited_for_less(way: Way) -> None:
     await way.peers.ping(N2)
     way.link.freeze()
