@@ -37,6 +37,10 @@ _ENTRY_BYTES_MIN: Final = 9
 """One byte of header, eight of an empty deflated stream."""
 _STORED_BYTES_MAX: Final = 512
 """Longest tree that is not deflated: it is mostly ids, and zlib's tables take as long as a file of a kilobyte."""
+_SHORT_BYTES_MAX: Final = 7_900
+"""What fits the smaller window below. It shrinks no less with that and a quarter of the tables, which take a third of its time to clear."""
+_SHORT_WINDOW_BITS: Final = 13
+_SHORT_MEMORY_LEVEL: Final = 6
 HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
 _CODES: Final = {kind: code for code, kind in KINDS.items()}
 
@@ -246,7 +250,10 @@ def format_entry(kind: str, content: bytes, level: int = 1) -> bytes:
         byte = size & 0x7F
         size >>= 7
     header.append(byte)
-    return bytes(header) + zlib.compress(content, level)
+    if len(content) > _SHORT_BYTES_MAX:
+        return bytes(header) + zlib.compress(content, level)
+    writer = zlib.compressobj(level, zlib.DEFLATED, _SHORT_WINDOW_BITS, _SHORT_MEMORY_LEVEL)
+    return bytes(header) + writer.compress(content) + writer.flush()
 
 
 def checksum_of(object_format: str, data: bytes) -> bytes:
