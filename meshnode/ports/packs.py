@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequ
 from enum import Enum, auto
 from typing import Final, Protocol, TypeAlias
 
-from meshnode.base.ids import ObjectId, RoundId
+from meshnode.base.ids import ObjectId, RefName, RoundId
 from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 
@@ -210,12 +210,13 @@ class PackStore(Protocol):
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),
+        names: Sequence[RefName] = (),
         catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         """Take a whole pack in without git, where it is plain: it brings all of `tips`, git's checks would find nothing in it,
         and references surely lead to what it leaves out. None: ask `open_ingest`, which has the last word.
 
-        Where `data` is b"", or a pack without objects, references name all tips.
+        Where `data` is b"", or a pack without objects, references name all tips. `names`: the references that it changes.
 
         `catch_up` is awaited before anything is asked of the replica's references or objects; what it raises goes to the caller.
 

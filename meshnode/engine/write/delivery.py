@@ -199,9 +199,10 @@ class Delivery:
         """Write together with others. Raises NeedsGit, and then nothing was done; else as `run`."""
         writer, packs = self._writer, self._writer.replicas.disk.packs
         tips, commits = new_tips(edits)
+        names = [*(edit.name for edit in edits), *deleted]
         try:
             small = await packs.read_small(
-                self.key, self.round_id, data, tips, commits=commits, catch_up=self._catch_up
+                self.key, self.round_id, data, tips, commits=commits, names=names, catch_up=self._catch_up
             )
         except InvalidRequest as error:
             raise PackRefused(error.message, **error.fields) from error
@@ -216,7 +217,7 @@ class Delivery:
         try:
             write = SmallWrite(
                 pack=small,
-                names=[*(edit.name for edit in edits), *deleted],
+                names=names,
                 make_draft=draft,
                 request=await make_request(),
                 on_deciding=self._on_deciding,

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Collection, Sequence
 from typing import Final
 
 from meshnode.base.errors import Corrupt, InvalidRequest, NotFound, ReplicaBehind, RepositoryNotFound
-from meshnode.base.ids import BEGINNING, Generation, ObjectId, RefsDigest, RoundId, symbolic_target
+from meshnode.base.ids import BEGINNING, Generation, ObjectId, RefName, RefsDigest, RoundId, symbolic_target
 from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.memory.disk import MemoryDisk, MemoryReplica
@@ -186,10 +186,11 @@ class MemoryPackStore:
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),
+        names: Sequence[RefName] = (),
         catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         """Take a pack that brings all tips; of others `open_ingest` has the last word."""
-        del round_id, commits
+        del round_id, commits, names
         if catch_up is not None:
             await catch_up()
         if key not in self._disk.replicas:

@@ -1,6 +1,6 @@
 """Checks the connectivity of a small push without a git process: what it leads to is in it, or reached by references.
 
-    tips -> commits of the pack -> parents: in the pack too, or named by a reference
+    tips -> commits of the pack -> parents: in the pack too, named by a reference, or not far below a likely one
                                 -> trees of the pack -> entries: in the pack too, or in a tree of such a parent
 
 The trees of the parents are read level by level, each beside the new tree in its place, so little more is read than what
@@ -36,6 +36,8 @@ CONTENT_BYTES_MAX: Final = 128 << 10
 """Most bytes of a pack's commits, tags and trees together: about 3,400 entries, 1 ms."""
 LEVEL_BYTES_MAX: Final = 128 << 10
 """Most bytes of the parents' trees at one level: about 3,400 entries, 1 ms."""
+ANCESTORS_MAX: Final = 500
+"""Most commits that are read below likely references, 2 ms where they are in memory. An amended commit's parent is the first."""
 
 _COMMIT: Final = re.compile(rb"tree ([0-9a-f]+)\n((?:parent [0-9a-f]+\n)*)")
 _TAG: Final = re.compile(rb"object ([0-9a-f]+)\n")
@@ -44,6 +46,9 @@ _GITLINK: Final = b"160000"
 
 Read = Callable[[Sequence[ObjectId], int], Awaitable[list[RawObject | None]]]
 """Objects of the replica, of so many bytes at most. Raises MeshError."""
+
+Likely = Callable[[], Awaitable[Iterable[ObjectId]]]
+"""What those references hold that most likely lead to a parent which none names."""
 
 
 async def find_footing(
@@ -62,19 +67,48 @@ async def find_footing(
 
 
 async def find_footing_of(
-    read: Read, brought: Brought, tips: Collection[ObjectId], references: Collection[str]
+    read: Read, brought: Brought, tips: Collection[ObjectId], references: Collection[str], likely: Likely | None = None
 ) -> frozenset[str] | None:
     """`find_footing` for objects that were read already."""
     try:
         for is_thorough in (False, True):
             links = _Links(brought, is_thorough)
-            if not links.follow(tips, references) or not await links.meet(read):
+            if not links.follow(tips):
+                return None
+            footing = {oid for oid in links.parents if oid in references}
+            if unnamed := links.parents.keys() - footing:
+                starts = [] if likely is None else [oid for oid in await likely() if oid in references]
+                if (leading := await _find_leading(read, starts, unnamed)) is None:
+                    return None
+                footing |= leading
+            if not await links.meet(read):
                 return None
             if brought.is_checked or links.has_seen_all():
-                return frozenset(links.parents)
+                return frozenset(footing)
         return None
     except MeshError:  # damage, too large, no answer: git says what it is
         return None
+
+
+async def _find_leading(read: Read, starts: Iterable[ObjectId], wanted: set[ObjectId]) -> set[ObjectId] | None:
+    """Some of `starts` that lead to all `wanted` commits; None where one of these is not among their nearest ancestors."""
+    start_of = {oid: oid for oid in starts}
+    level = list(start_of)
+    while not wanted <= start_of.keys():
+        if not level or len(start_of) > ANCESTORS_MAX:
+            return None
+        commits, level = await read(level, LEVEL_BYTES_MAX), []
+        for raw in commits:
+            if raw is not None and raw.info.kind is ObjectKind.COMMIT and (found := _COMMIT.match(raw.data)):
+                for parent in _parents_in(found):
+                    if parent not in start_of:
+                        start_of[parent] = start_of[raw.info.oid]
+                        level.append(parent)
+    return {start_of[oid] for oid in wanted}
+
+
+def _parents_in(commit: re.Match[bytes]) -> list[ObjectId]:
+    return [ObjectId(word.decode()) for word in commit[2].split()[1::2]]
 
 
 @struct()
@@ -121,7 +155,7 @@ class _Links:
     is_thorough: bool
     """Whether entries that have not changed are looked at too: few packs bring a tree that the parents have in its place."""
     parents: dict[ObjectId, None] = field(default_factory=dict)
-    """What references name and the pack stands on: commits, but for what tags name."""
+    """What the pack stands on: commits, but for what tags name."""
     _roots: list[ObjectId] = field(default_factory=list)
     """Trees of the pack's commits, whether the pack brings them or not."""
     _reached: set[tuple[bool, bytes]] = field(default_factory=set)
@@ -130,8 +164,8 @@ class _Links:
     """Entries of such trees that are not in `_reached` yet: most pushes move nothing, and never ask."""
     _seen: set[ObjectId] = field(default_factory=set)
 
-    def follow(self, tips: Iterable[ObjectId], references: Collection[str]) -> bool:
-        """Go from the tips to commits that references name; False where that is not where it leads."""
+    def follow(self, tips: Iterable[ObjectId]) -> bool:
+        """Go from the tips to the first objects that the pack does not bring; False where one cannot be read."""
         waiting = list(tips)
         while waiting:
             oid = waiting.pop()
@@ -140,15 +174,13 @@ class _Links:
             self._seen.add(oid)
             kind = self.brought.kinds.get(oid)
             if kind is None:
-                if oid not in references:
-                    return False
                 self.parents[oid] = None
             elif kind == "commit":
                 found = _COMMIT.match(self.brought.contents[oid])
                 if found is None:
                     return False
                 self._roots.append(ObjectId(found[1].decode()))
-                waiting += [ObjectId(word.decode()) for word in found[2].split()[1::2]]
+                waiting += _parents_in(found)
             elif kind == "tag":
                 found = _TAG.match(self.brought.contents[oid])
                 if found is None:

@@ -10,7 +10,7 @@ from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, MeshError, NotFound, Overloaded, RepositoryNotFound
-from meshnode.base.ids import HEAD, ObjectId, RoundId
+from meshnode.base.ids import HEAD, ObjectId, RefName, RoundId
 from meshnode.config import PushSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
@@ -113,13 +113,16 @@ class GitPackStore:
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),
+        names: Sequence[RefName] = (),
         catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         """Take a whole pack in without git; None where git has to look at it. Raises InvalidRequest."""
         state = await self._replicas.load_state(key)
         if self._objects is None or state is None:
             return None
-        around = ReplicaSurroundings(key, self._replicas, self._objects, self._objects.memory(key), self._foreign)
+        around = ReplicaSurroundings(
+            key, self._replicas, self._objects, self._objects.memory(key), self._foreign, names
+        )
         if not data or data == empty_pack(state.object_format):
             if catch_up is not None:
                 await catch_up()

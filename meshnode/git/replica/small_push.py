@@ -14,9 +14,10 @@ from typing import Final, Protocol
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import MeshError, TooLarge
-from meshnode.base.ids import ObjectId
+from meshnode.base.ids import HEAD, ObjectId, RefName
 from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
+from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.foreign_bases import ForeignBases
 from meshnode.git.replica.in_memory_connectivity import Brought, find_footing_of
 from meshnode.git.replica.journal import HASH_BYTES
@@ -28,6 +29,8 @@ from meshnode.ports import CatchUp, ObjectInfo, ObjectKind, Objects, RawObject
 _BYTES_PER_ITEM: Final = 16
 """Bytes of a pack that `in_background` counts as one item: up to 16 KB are read on the loop, in a millisecond or
 two."""
+_LIKELY_MAX: Final = 8
+"""References of a push below which its parents are looked for."""
 _KINDS: Final = {kind.value: kind for kind in ObjectKind}
 _PARENTS: Final = re.compile(rb"tree [0-9a-f]+\n((?:parent [0-9a-f]+\n)*)")
 
@@ -37,6 +40,10 @@ class Surroundings(Protocol):
 
     async def references(self) -> frozenset[str] | None:
         """The ids that references hold; None where they are not settled."""
+        ...
+
+    async def likely(self) -> list[ObjectId]:
+        """As `in_memory_connectivity.Likely`. Raises MeshError."""
         ...
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
@@ -54,10 +61,18 @@ class ReplicaSurroundings:
     memory: Callable[[ObjectId], RawObject | None]
     """`Objects.memory`, for as long as the push takes: that an object is there is concluded from references alone."""
     foreign: ForeignBases
+    names: Sequence[RefName]
+    """The references that the push changes."""
 
     async def references(self) -> frozenset[str] | None:
         """The ids that its references hold."""
         return await self.replicas.reference_ids(self.key, is_alone=True)
+
+    async def likely(self) -> list[ObjectId]:
+        """What is amended or rewound, and the default branch, which has moved on since a branch began there."""
+        refs = (await self.replicas.snapshot(self.key, is_alone=True)).refs
+        found = [resolve(refs, name)[1] for name in (*self.names[:_LIKELY_MAX], HEAD)]
+        return [ObjectId(oid) for oid in found if oid]
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
         """Some of its objects. Those that the last pushes brought are in memory, and mostly no others are wanted."""
@@ -87,6 +102,10 @@ class NoSurroundings:
     async def references(self) -> frozenset[str]:
         """None at all."""
         return frozenset()
+
+    async def likely(self) -> list[ObjectId]:
+        """None at all."""
+        return []
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
         """Nothing is there."""
@@ -170,7 +189,7 @@ class GitSmallPush:
         references = await self._around.references()
         if references is None:
             return False
-        footing = await find_footing_of(self._around.read, self._brought, self._tips, references)
+        footing = await find_footing_of(self._around.read, self._brought, self._tips, references, self._around.likely)
         self._footing = footing or frozenset()
         return footing is not None
 

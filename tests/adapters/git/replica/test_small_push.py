@@ -17,6 +17,7 @@ from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, PACK_BYTES_MAX, UNOPENED_MAX, ForeignBases
+from meshnode.git.replica.in_memory_connectivity import ANCESTORS_MAX
 from meshnode.git.replica.pack_parser import format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import KINDS
@@ -54,10 +55,14 @@ class Replica:
         await self.stores.store.apply(round_)
         self.writes.publish(round_)
 
-    async def read(self, tip: GitObject, *objects: GitObject | Delta) -> SmallPush | None:
-        """What becomes of a push that brings `objects`."""
+    async def read(
+        self, tip: GitObject, *objects: GitObject | Delta, names: Sequence[RefName] = ()
+    ) -> SmallPush | None:
+        """What becomes of a push that brings `objects`, and changes `names`."""
         oid = ObjectId(tip.oid)
-        return await self.stores.packs.read_small(KEY, PUSH, make_pack([tip, *objects]), [oid], commits=[oid])
+        return await self.stores.packs.read_small(
+            KEY, PUSH, make_pack([tip, *objects]), [oid], commits=[oid], names=names
+        )
 
 
 @pytest.fixture
@@ -109,6 +114,39 @@ async def test_a_push_whose_parent_is_named_no_more_does_not_stand(replica: Repl
     other = make_commit(FIRST.oid, "other", ROOT)
     await replica.write(WriteKind.UPDATE, {SIDE: ObjectId(other.oid)}, [other])
     assert not await push.stands_firm()
+
+
+async def line(replica: Replica, name: RefName, parent: GitObject, count: int) -> list[GitObject]:
+    """Bring a reference to the last of so many commits on `parent`."""
+    commits = [parent]
+    for number in range(count):
+        commits.append(make_commit(commits[-1].oid, f"{name} {count} {number}", ROOT))
+    await replica.write(WriteKind.UPDATE, {name: ObjectId(commits[-1].oid)}, commits[1:])
+    return commits[1:]
+
+
+async def test_a_push_may_stand_below_its_own_branch_for_as_long_as_that_leads_there(replica: Replica) -> None:
+    side = await line(replica, SIDE, FIRST, 3)
+    amended = make_commit(side[0].oid, "amended", ROOT)
+    assert await replica.read(amended) is None, "only another branch leads there"
+    push = await replica.read(amended, names=[SIDE])
+    assert push is not None
+    await line(replica, SIDE, side[-1], 1)
+    assert await push.stands_firm()
+    await line(replica, SIDE, FIRST, 2)
+    assert not await push.stands_firm()
+    assert await replica.read(amended, names=[SIDE]) is None, "its parent is here by chance"
+
+
+async def test_a_push_may_stand_on_the_default_branch_as_it_was_not_long_ago(replica: Replica) -> None:
+    new = make_file(b"new")
+    root = make_tree({**FILES, "a": new})
+    main = await line(replica, MAIN, FIRST, ANCESTORS_MAX + 2)
+    assert await replica.read(make_commit(main[1].oid, "begun", root), root, new, names=[SIDE]) is not None
+    assert await replica.read(make_commit(main[1].oid, "begun", root), root, names=[SIDE]) is None, "a file is missing"
+    assert await replica.read(make_commit(main[0].oid, "too far", root), root, new, names=[SIDE]) is None
+    assert await replica.read(make_commit("1" * 40, "nowhere", root), root, new, names=[SIDE]) is None
+    assert await replica.read(make_commit(ROOT.oid, "on a tree", root), root, new, names=[SIDE]) is None
 
 
 async def test_a_write_without_objects_may_name_what_references_name(replica: Replica) -> None:
