@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import os
 import re
-from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 from functools import partial
@@ -26,6 +25,7 @@ from meshnode.git.disk import durable
 from meshnode.git.disk.files import not_gone, read_file, sync_directory
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.loose_refs import PACKED_BYTES_MAX, are_in
+from meshnode.git.replica.packed_lines import PackedLines
 from meshnode.git.replica.packs import PackFile, open_pack
 from meshnode.git.replica.ref_lock import RefLock
 
@@ -41,7 +41,6 @@ TAG_BYTES_MAX: Final = 64 << 10
 TAGS_MAX: Final = 8
 """Annotated tags that may lead to each other."""
 _TAG: Final = re.compile(rb"object ([0-9a-f]+)\ntype ([a-z]+)\n")
-_RECORD: Final = re.compile(rb"([0-9a-f]+) ([^\n]+)\n(?:\^[0-9a-f]+\n)?")
 
 Opening = Callable[[], AbstractContextManager[PackFile]]
 
@@ -97,16 +96,19 @@ def lock_packed(
     except OSError:  # held, or a name in the way: git says it, or has another way
         return None
     data = _read(f"{git_dir}/{PACKED_REFS}", min(bytes_max, BYTES_PER_EDIT * len(edits)))
-    records = None if data is None else _records(data)
-    new = [git_dir / edit.name for edit in edits if edit.old is None]
-    if records is None or any(map(_is_below_file, new)) or not _fits(records, edits, loose):
+    if data is None or any(_is_below_file(git_dir / edit.name) for edit in edits if edit.old is None):
         return None
-    for edit in edits:
-        if edit.new is None:
-            records.pop(edit.name.encode(), None)
-        else:
-            records[edit.name.encode()] = f"{edit.new} {edit.name}\n".encode() + peeled.get(edit.name, b"")
-    return Repacked(lock, HEADER + b"".join([records[name] for name in sorted(records)]), list(loose))
+    lines = {
+        edit.name.encode(): f"{edit.new} {edit.name}\n".encode() + peeled.get(edit.name, b"") if edit.new else b""
+        for edit in edits
+    }
+    try:
+        packed = PackedLines(data, lines)
+        if not _fits(packed, edits, loose):
+            return None
+    except Corrupt:
+        return None
+    return Repacked(lock, b"".join([HEADER, *packed.changed(lines)]), list(loose))
 
 
 def _peeled(edits: Sequence[RefEdit], opening: Opening) -> dict[RefName, bytes] | None:
@@ -150,12 +152,6 @@ def _read(path: str, bytes_max: int) -> bytes | None:
     return data.removeprefix(HEADER) if len(data) == size and data.startswith(HEADER) else None
 
 
-def _records(data: bytes) -> dict[bytes, bytes] | None:
-    """The lines of each reference, by name; None where there is anything else."""
-    records = {found[2]: found[0] for found in _RECORD.finditer(data)}
-    return records if sum(map(len, records.values())) == len(data) else None
-
-
 def _is_below_file(path: Path) -> bool:
     """Whether a loose reference is in the place of a directory that a name needs."""
     try:
@@ -167,21 +163,18 @@ def _is_below_file(path: Path) -> bool:
     return True
 
 
-def _fits(records: dict[bytes, bytes], edits: Sequence[RefEdit], loose: dict[RefEdit, bytes]) -> bool:
+def _fits(packed: PackedLines, edits: Sequence[RefEdit], loose: dict[RefEdit, bytes]) -> bool:
     """Whether each reference is at its edit's `old`, and none that is new is in the way of another one, packed or new."""
-    taken = records.keys() | {edit.name.encode() for edit in edits}
-    names = sorted(taken)
+    names = {edit.name.encode() for edit in edits}
+    above: set[bytes] = set()
     for edit in edits:
         name = edit.name.encode()
-        text = loose.get(edit)
-        if text is None and name in records:
-            text = records[name].partition(b" ")[0]
+        text = loose[edit] if edit in loose else packed.value(name)
         if (None if text is None else text.decode("ascii", "replace").rstrip()) != edit.old:
             return False
         if text is None:
-            parts = name.split(b"/")
-            above = (b"/".join(parts[:length]) for length in range(1, len(parts)))
-            place = bisect_left(names, name + b"/")
-            if any(one in taken for one in above) or (place < len(names) and names[place].startswith(name + b"/")):
+            if packed.has_below(name):
                 return False
-    return True
+            parts = name.split(b"/")
+            above.update(b"/".join(parts[:length]) for length in range(1, len(parts)))
+    return names.isdisjoint(above) and not any(map(packed.has, above))
