@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -23,6 +24,7 @@ from meshnode.base.ids import HEAD, ObjectId, RefName, is_zero, parse_object_id,
 from meshnode.config import PushSettings
 from meshnode.git.process.pktline import FLUSH, Band, Marker, PacketReader, chomp, format_band, format_packet
 from meshnode.git.protocol.advertisement import encode_name, format_receive_advertisement
+from meshnode.git.protocol.rendered import RenderedCache
 from meshnode.ports import CommandResult, Push, PushCommand, RefsSnapshot
 
 NAME_BYTES_MAX: Final = 4_096
@@ -35,6 +37,8 @@ _COMMAND_BYTES: Final = 1_200
 COMMANDS_BYTES_MAX: Final = 128 << 20
 """All commands of a push together, which are held in memory; a usual one has 100 to 150 bytes."""
 _CAPABILITY_BYTES: Final = 65_536
+ADVERTISED_BYTES_MAX: Final = 16 << 20
+"""Advertisements that are kept; the next push makes one worthless."""
 _LINES_PER_TURN: Final = 1_000
 """Lines read before the loop runs again: some milliseconds."""
 _KEEP_ALIVE: Final = format_band(Band.DATA, b"")
@@ -49,10 +53,12 @@ class ReceivePackProtocol:
         """`agent` is what clients are told of this server, such as "meshnode/1.0"."""
         self._settings = push
         self._agent = agent
+        self._rendered = RenderedCache(ADVERTISED_BYTES_MAX)
 
     def advertise(self, snapshot: RefsSnapshot | None, object_format: str) -> bytes:
         """The reference advertisement without the HTTP service header; None: a repository yet to be created."""
-        return format_receive_advertisement(snapshot, object_format=object_format, agent=self._agent)
+        make = partial(format_receive_advertisement, snapshot, object_format=object_format, agent=self._agent)
+        return make() if snapshot is None else self._rendered.find_or_make(snapshot, None, make)
 
     async def read_push(self, body: AsyncIterator[bytes], object_format: str) -> Push:
         """Parse commands and options; the pack is left in the stream.

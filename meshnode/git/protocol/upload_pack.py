@@ -6,7 +6,7 @@
 Only the first packets of a request are looked at to tell these apart; the rest is streamed to git while git's answer
 is streamed back. The process ends with the iterator: when the client is gone, git is too.
 
-Answers made of references are kept a while, by snapshot and arguments: many clients ask the same of one generation.
+Answers made of references are kept a while (`rendered.py`).
 So are packs for clients that have nothing yet (`shared_answers.py`): a storm of clones is one git's work.
 
 Source: gitprotocol-v2(5), gitprotocol-pack(5), git's upload-pack.c and serve.c.
@@ -17,9 +17,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-import threading
-import weakref
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Hashable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,7 +25,6 @@ from typing import Final
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest
 from meshnode.base.ids import zero_oid
-from meshnode.base.lru import LruCache
 from meshnode.config import LimitSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
@@ -46,6 +43,7 @@ from meshnode.git.protocol.fetch_request import (
 )
 from meshnode.git.protocol.fork_boundary import ForkBoundary
 from meshnode.git.protocol.ls_refs import format_answer, parse_arguments
+from meshnode.git.protocol.rendered import RenderedCache
 from meshnode.git.protocol.shared_answers import SharedAnswers, packs_bytes
 from meshnode.ports import RefsSnapshot
 
@@ -55,8 +53,6 @@ _EAGER_BYTES: Final = 64 << 10
 """How much of an answer goes out as soon as git writes it; a longer one is a pack, which goes in large chunks."""
 CACHE_BYTES_MAX: Final = 64 << 20
 """Rendered references kept in memory by one node."""
-CACHE_ENTRIES_MAX: Final = 1_024
-"""The same as a number, for the many small repositories."""
 _NOT_OURS: Final = re.compile(r"not our ref ([0-9a-f]{40,64})")
 _CONFIG: Final = ("uploadpack.allowFilter=true", "uploadpack.allowAnySHA1InWant=true")
 """Lets a partial clone fetch the objects that it left out by protocol 0 and 1 too; protocol 2 always does."""
@@ -86,18 +82,15 @@ class UploadPackProtocol:
         self._repository_path = repository_path
         self._limits = limits
         self._agent = agent
-        self._rendered = _RenderedCache()
+        self._rendered = RenderedCache(CACHE_BYTES_MAX)
 
     def advertise(self, snapshot: RefsSnapshot, version: int) -> bytes:
         """Protocol 0 and 1: references; 2: capabilities. Without the HTTP service header.
 
         About 1 us a reference the first time; may be called in a thread.
         """
-        known = self._rendered.find(snapshot, version)
-        if known is None:
-            known = format_upload_advertisement(snapshot, version=version, agent=self._agent)
-            self._rendered.keep(snapshot, version, known)
-        return known
+        make = partial(format_upload_advertisement, snapshot, version=version, agent=self._agent)
+        return self._rendered.find_or_make(snapshot, version, make)
 
     async def serve(
         self, key: ReplicaKey, snapshot: RefsSnapshot, version: int, body: AsyncIterator[bytes]
@@ -248,27 +241,3 @@ class _GitAnswer:
 
     def _note_end(self, returncode: int) -> None:
         self._returncode = returncode
-
-
-class _RenderedCache:
-    """Bytes made of a snapshot, the last used ones, bounded in number and size; keeps no snapshot alive.
-
-    For any thread: who has a long list to advertise may do that beside the loop.
-    """
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._entries: LruCache[tuple[int, Hashable], tuple[weakref.ref[RefsSnapshot], bytes]] = LruCache(
-            CACHE_BYTES_MAX, weigh=lambda _, entry: len(entry[1]), entries_max=CACHE_ENTRIES_MAX
-        )
-
-    def find(self, snapshot: RefsSnapshot, arguments: Hashable) -> bytes | None:
-        with self._lock:
-            found = self._entries.get((id(snapshot), arguments))
-        if found is None or found[0]() is not snapshot:  # an id comes again once its snapshot is gone
-            return None
-        return found[1]
-
-    def keep(self, snapshot: RefsSnapshot, arguments: Hashable, data: bytes) -> None:
-        with self._lock:
-            self._entries.put((id(snapshot), arguments), (weakref.ref(snapshot), data))

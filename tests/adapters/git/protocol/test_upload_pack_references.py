@@ -19,8 +19,9 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.pktline import DELIMITER, FLUSH, Marker, Packet, format_packet
 from meshnode.git.protocol import ls_refs
+from meshnode.git.protocol.rendered import ENTRIES_MAX
 from meshnode.git.protocol.shared_answers import SharedAnswers
-from meshnode.git.protocol.upload_pack import CACHE_BYTES_MAX, CACHE_ENTRIES_MAX, UploadPackProtocol
+from meshnode.git.protocol.upload_pack import CACHE_BYTES_MAX, UploadPackProtocol
 from meshnode.ports import RefsSnapshot
 from tests.adapters.git.sample import build_repository, git, installed_agent, read_snapshot
 
@@ -274,7 +275,7 @@ async def test_hostile_request_for_references_gives_an_answer_or_an_error_of_our
 
 def test_kept_answers_are_bounded_in_number(repository: Path) -> None:
     protocol = protocol_of(repository)
-    snapshots = [replace(SMALL, generation=Generation(number)) for number in range(CACHE_ENTRIES_MAX + 10)]
+    snapshots = [replace(SMALL, generation=Generation(number)) for number in range(ENTRIES_MAX + 10)]
     first = [protocol.advertise(snapshot, 0) for snapshot in snapshots]
     assert protocol.advertise(snapshots[-1], 0) is first[-1]
     again = protocol.advertise(snapshots[0], 0)
