@@ -4,7 +4,7 @@
     apply     references are locked and looked at -> pack, references, HEAD, history are written; the journal's files mostly never are
               where branches move all the time: the same is deferred, with no look at the references and no sync of its own
 
-Each step says False where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
+Each step says False, or None, where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
 references that git moves (to what neither the pack brings nor a branch names), a long packed-refs, a history that is rewritten. The caller holds the replica's lock.
 """
 
@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
-from meshnode.base.ids import HEAD, SYMBOLIC, RefName, RefValue
+from meshnode.base.ids import HEAD, SYMBOLIC, ObjectId, RefName, RefValue
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import Round
 from meshnode.git.disk.files import disk_errors
@@ -73,10 +73,10 @@ class SmallSteps:
         with disk_errors():
             return await self._batches.begin(self._prepare(round_, files, is_first=is_first))
 
-    async def publish(self, round_: Round) -> bool:
-        """Apply a round of the journal. Raises as `on_disk`; Corrupt: its record is damaged."""
+    async def publish(self, round_: Round) -> Sequence[RefEdit] | None:
+        """Apply a round of the journal; the edits that lead to annotated tags. Raises as `on_disk`; Corrupt: its record is damaged."""
         if not self._is_small(round_):
-            return False
+            return None
         with disk_errors():
             return await self._batches.begin(self._publish(round_, self._base_of(round_)))
 
@@ -89,30 +89,32 @@ class SmallSteps:
         yield from self._redo.promise(round_.key, files)
         return True
 
-    def _publish(self, round_: Round, base: _Refs) -> Generator[None, None, bool]:
+    def _publish(self, round_: Round, base: _Refs) -> Generator[None, None, Sequence[RefEdit] | None]:
         key, kept = round_.key, f"{_JOURNAL}/{round_.round_id}"
         record = self._redo.read(key, f"{kept}.json")
         if record is None or self._replicas.history(key).is_too_long(round_.generation):
-            return False
+            return None
         pack_id, encoded = parse_record(record, round_.round_id)
         objects = self._plan_objects(round_, kept, pack_id) if pack_id else []
-        if objects is None or not _has_targets(round_, objects, base) or self._is_below_logged(round_):
-            return False
+        tags = None if objects is None else _find_tags(round_, objects, base)
+        if objects is None or tags is None or self._is_below_logged(round_):
+            return None
         line, gone = format_line(round_, encoded), FileState(f"{kept}.json", None)
-        if _moves_branches(round_) and self._redo.may_defer(key, is_crowded=self._batches.together >= CROWD):
+        is_crowded = self._batches.together >= CROWD
+        if not tags and _only_moves(round_) and self._redo.may_defer(key, is_crowded=is_crowded):
             end = self._redo.deferred.end_of(key, _HISTORY) or self._replicas.history(key).end()
             self._redo.defer(key, [*objects, *_plan_refs(round_.edits), FileState(_HISTORY, line, end), gone])
-            return True
+            return tags
         self._redo.write_deferred(key)
         is_new = self._redo.is_unwritten(key, STATE)
         with ExitStack() as held:
             refs = (_plan_refs(round_.edits), {}) if is_new else self._lock_refs(held, round_, objects)
             if refs is None:
-                return False
+                return None
             end = 0 if is_new else self._replicas.history(key).end()
             files = [*objects, *refs[0], FileState(_HISTORY, line, end), gone]
             yield from self._redo.write(key, files, {name: lock.put for name, lock in refs[1].items()})
-        return True
+        return tags
 
     def _lock_refs(self, held: ExitStack, round_: Round, objects: Sequence[FileState]) -> _Locked | None:
         """Lock what a round changes of the references until `held` ends; None unless they are where it starts."""
@@ -192,11 +194,16 @@ def _opening(round_: Round, objects: Sequence[FileState]) -> Opening:
     return partial(open_pack_of, pack or b"", index or b"", HASH_BYTES[round_.object_format])
 
 
-def _has_targets(round_: Round, objects: Sequence[FileState], base: _Refs) -> bool:
-    """Whether all that references are to name is known to be there, and of a kind that they may name."""
+def _find_tags(round_: Round, objects: Sequence[FileState], base: _Refs) -> list[RefEdit] | None:
+    """The edits that lead to annotated tags; None unless all that references are to name is known to be there, and of a kind that they may name."""
     edits = [edit for edit in round_.edits if edit.name != HEAD and edit.new is not None]
     opening = _opening(round_, objects)
-    return are_in(edits, opening()) or are_in(_beyond_branches(edits, base), opening())
+    if not are_in(edits, opening()) and not are_in(edits := _beyond_branches(edits, base), opening()):
+        return None
+    if others := [edit for edit in edits if not edit.name.startswith(_BRANCHES)]:
+        with opening() as pack:
+            return [edit for edit in others if pack.kind_of(ObjectId(edit.new or "")) == "tag"]
+    return []
 
 
 def _beyond_branches(edits: Sequence[RefEdit], base: _Refs) -> list[RefEdit]:
@@ -210,10 +217,10 @@ def _is_packed(edits: Sequence[RefEdit]) -> bool:
     return len(edits) >= EDITS_MIN or any(edit.new is None and edit.name != HEAD for edit in edits)
 
 
-def _moves_branches(round_: Round) -> bool:
-    """Whether a round only moves a few branches that are there: no name can be in another's way, and no tag is to be read."""
+def _only_moves(round_: Round) -> bool:
+    """Whether a round only moves a few references that are there: no name can be in another's way."""
     edits = round_.edits
-    is_moving = all(edit.old and edit.new and edit.name.startswith(_BRANCHES) for edit in edits)
+    is_moving = all(edit.old and edit.new and edit.name != HEAD for edit in edits)
     return round_.has_pack and 0 < len(edits) < EDITS_MIN and is_moving
 
 

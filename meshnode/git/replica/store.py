@@ -274,20 +274,20 @@ class GitReplicaStore:
             if round_.kind is WriteKind.DELETE:
                 return await self._delete(state, round_)
             journalled = next(one for one in state.prepared if one.round_id == round_.round_id)
-            is_settled = await self._small.publish(journalled) or await on_disk(self._steps.publish, journalled)
-            if not is_settled:
+            tags = await self._small.publish(journalled)
+            if tags is None and not await on_disk(self._steps.publish, journalled):
                 git_dir = self._layout.repository(key)
                 edits = await write_edits(self._replicas.commands, git_dir, round_.object_format, round_.edits)
                 self._step(APPLY_REFS)
                 await on_disk(self._steps.settle, key, journalled, edits)
             after = state_after(state, round_)
-            await self._move_snapshot(round_)
+            await self._move_snapshot(round_, round_.edits if tags is None else tags)
             self._replicas.request_keys.note(round_)
             self._replicas.remember(after)
             return after
 
-    async def _move_snapshot(self, round_: Round) -> None:
-        """Move the snapshot in memory on; without one, the next reader makes it from the files."""
+    async def _move_snapshot(self, round_: Round, tags: Sequence[RefEdit]) -> None:
+        """Move the snapshot in memory on; without one, the next reader makes it from the files. No other edit than `tags` leads to an annotated tag."""
         if round_.inherited:
             self._replicas.share_snapshot(round_)
             return
@@ -295,7 +295,7 @@ class GitReplicaStore:
         snapshot = self._replicas.snapshots.peek(key)
         if snapshot is None or snapshot.generation != round_.base_generation:
             return
-        peeled = await in_background(len(edits), _possible_tags, edits)
+        peeled = await in_background(len(tags), _possible_tags, tags)
         if peeled:
             peeled = await peel(self._replicas.commands, self._layout.repository(key), peeled, is_missing_fine=True)
         after = await in_background(len(edits), snapshot_after, snapshot, round_.generation, edits, peeled)

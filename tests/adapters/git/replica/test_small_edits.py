@@ -8,6 +8,9 @@ import pytest
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import HEAD
+from meshnode.git.replica import store
+from meshnode.git.replica.pack_parser import format_entry, object_id
+from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.upkeep import LOOSE_MIN
 from tests.adapters.git.replica.test_small_steps import MANY, Node, crowded, node
 from tests.contract.replica_fixtures import KEY, MAIN
@@ -44,6 +47,31 @@ async def test_a_round_with_objects_may_have_them_too(crowded: Node) -> None:
     await crowded.apply(pushed)
     assert crowded.syncs() == 2 * crowded.log()
     assert stock_refs(crowded.path) == crowded.writes.refs
+
+
+async def test_git_is_asked_what_a_reference_leads_to_only_where_that_is_an_annotated_tag(
+    crowded: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked, peel = [], store.peel
+    monkeypatch.setattr(store, "peel", lambda *given, **more: asked.extend(given[2]) or peel(*given, **more))
+    crowded.replicas.redo.deferred.after_rounds = 0
+    for _ in range(2):
+        await crowded.push("refs/agents/one")
+    assert crowded.replicas.is_deferred(KEY)
+    assert await edit(crowded, {"refs/tags/light": crowded.tip})
+    assert asked == []
+
+    text = f"object {crowded.tip}\ntype commit\ntag v1\ntagger A <a@example.org> 1 +0000\n\nOne\n".encode()
+    tag = object_id("sha1", "tag", text)
+    round_ = crowded.writes.update(
+        {"refs/tags/light": tag, "refs/agents/one": crowded.writes.refs[MANY[0]]}, has_pack=True
+    )
+    whole = write_pack({tag: format_entry("tag", text)}, "sha1")
+    await crowded.stores.packs.take_whole(KEY, round_.round_id, "sha1", whole)
+    await crowded.store.prepare(round_)
+    await crowded.store.apply(crowded.writes.publish(round_))
+    assert asked == ["refs/tags/light"]
+    assert (await crowded.stores.reader.snapshot(KEY)).peeled == {"refs/tags/light": crowded.tip}
 
 
 async def test_what_no_branch_names_is_left_to_git(crowded: Node) -> None:
