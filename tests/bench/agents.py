@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import statistics
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 from meshnode.engine.replica.upkeeper import AT_REST_MS
+from tests.bench.api_load import ApiLoad
 from tests.bench.clients import seconds_of_git
 from tests.bench.measure import Row, interleave, processor_s
 from tests.bench.push_load import PushLoad
@@ -27,6 +29,8 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=12, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=60, rounds=2, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=30, is_thin=True, rounds=2, aim="told")
+    _compare(bench, writers=32, pushes=20, is_thin=True, is_varied=True, rounds=2, aim="told")
+    _compare_api(bench, writers=32, writes=12)
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=6, has_own=True, aim="at most 0.5x, then 0.25x")
     _compare(bench, writers=32, pushes=60, has_own=True, rounds=2, aim="at most 0.5x, then 0.25x")
@@ -95,6 +99,7 @@ def _compare(
     has_own: bool = False,
     is_roaming: bool = False,
     is_thin: bool = False,
+    is_varied: bool = False,
     rounds: int = 4,
 ) -> None:
     """Seconds a push, with all writers at work."""
@@ -103,7 +108,7 @@ def _compare(
         "http-backend": [bench.baseline.port],
     }
     where = f"a {'repository' if has_own else 'branch'} each, {pushes} in a row{', to the nodes by turns' * is_roaming}"
-    where += ", edits as deltas" * is_thin
+    where += ", edits as deltas" * is_thin + ", references asked for, amends, branches made and deleted" * is_varied
     slugs = [
         f"agents/{writers}-{pushes}{'-own' * has_own}{'-roaming' * is_roaming}/{number}"
         for number in range(writers if has_own else 1)
@@ -112,7 +117,9 @@ def _compare(
         bench.cluster.meshnode("repo", "create", slug)
         bench.baseline.create(slug)
         git("config", "http.receivepack", "true", cwd=bench.baseline.path(slug))
-    loads = {way: PushLoad(slugs, writers, is_roaming=is_roaming, is_thin=is_thin) for way in ports}
+    loads = {
+        way: PushLoad(slugs, writers, is_roaming=is_roaming, is_thin=is_thin, is_varied=is_varied) for way in ports
+    }
     for way, load in loads.items():
         load.begin(ports[way])
     pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
@@ -133,6 +140,40 @@ def _compare(
     told = "; ".join(f"{way}: {loads[way].told()}" for way in ports)
     note = f"{told}; {1000 * statistics.median(spent):.1f} ms of processor time on all nodes"
     bench.table.add(Row(f"a small push of {writers} writers, {where}", ours, other, aim, note))
+
+
+def _compare_api(bench: Bench, *, writers: int, writes: int) -> None:
+    """Seconds a write by `MeshClient`, which signs each on the same processors, against those of a push of as much."""
+    slug, writes = "agents/api", 2 if bench.is_quick else writes
+    bench.cluster.meshnode("repo", "create", slug)
+    bench.baseline.create(slug)
+    git("config", "http.receivepack", "true", cwd=bench.baseline.path(slug))
+    pushed = PushLoad([slug], writers)
+    pushed.begin([bench.baseline.port])
+    PushLoad([slug], writers).begin([bench.cluster.http_port(1)])
+    pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
+    spent: dict[str, list[float]] = {"commit files": [], "update references": []}
+
+    def push(_: int) -> float:
+        pushed.prepare(writes)
+        seconds = pushed.run([bench.baseline.port])
+        _wait_for_housekeeping(bench, quiet_s=0.2)
+        return seconds
+
+    def write(way: str, work: Callable[[int], float], _: int) -> float:
+        before = processor_s(pids)
+        seconds = work(writes)
+        spent[way].append((processor_s(pids) - before) / (writers * writes))
+        _wait_for_housekeeping(bench, quiet_s=0.2)
+        return seconds
+
+    with ApiLoad(bench.cluster.data, slug, writers) as load:
+        works = zip(spent, (load.commit_files, load.update_references), strict=True)
+        ways = {way: partial(write, way, work) for way, work in works}
+        *ours, other = interleave({**ways, "http-backend": push}, rounds=bench.rounds(3))
+    for series in ours:
+        note = f"{1000 * statistics.median(spent[series.name]):.1f} ms of processor time on all nodes"
+        bench.table.add(Row(f"{series.name} by the API, {writers} writers, a branch each", series, other, "told", note))
 
 
 def _wait_for_housekeeping(bench: Bench, *, quiet_s: float) -> None:

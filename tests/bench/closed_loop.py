@@ -20,6 +20,11 @@ OnAnswer = Callable[[bytes | OSError, float], None]
 """Told the body of an answer, or why there is none, and the seconds since its request."""
 
 
+def get(path: str) -> bytes:
+    """A whole request."""
+    return f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
+
+
 def post(path: str, content_type: str, body: bytes) -> bytes:
     """A whole request."""
     head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {content_type}\r\nContent-Length: {len(body)}"

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from tests.bench.closed_loop import post, send_all
+from tests.bench.closed_loop import get, post, send_all
 from tests.chaos.packs import Delta, GitObject, make_commit, make_file, make_pack, make_tree
 from tests.e2e.raw import ZERO, pkt
 
@@ -21,7 +21,12 @@ LINE_BYTES: Final = 60
 DIRECTORIES: Final = 10
 FILES: Final = 10
 CHANGED_MAX: Final = 10
+AMENDING: Final = 0.2
+BRANCHING: Final = 0.1
+"""The parts of varied pushes that amend their last commit, and that make or delete a branch."""
 TYPE: Final = "application/x-git-receive-pack-request"
+
+_Files = dict[str, dict[str, GitObject]]
 
 
 @dataclass
@@ -31,25 +36,42 @@ class _Writer:
     path: str
     branch: str
     chance: Random
-    files: dict[str, dict[str, GitObject]]
+    files: _Files
     tip: str
     is_thin: bool
+    is_varied: bool = False
     requests: list[bytes] = field(default_factory=list)
+    _parent: tuple[str, _Files] | None = None
+    """The commit before the tip, and its files."""
+    _side: str = ZERO
+    """Where its second branch is."""
 
     def prepare(self, pushes: int) -> None:
         """Commit one after the other, each with a few files changed."""
         for _ in range(pushes):
-            before = self._objects()
-            for _ in range(self.chance.randint(1, CHANGED_MAX)):
-                inside, name = self.chance.choice(list(self.files.values())), f"f{self.chance.randrange(FILES)}"
-                inside[name] = _edited(inside[name], self.chance) if self.is_thin else _file(self.chance)
-            after = self._objects()
-            commit = make_commit(self.tip, f"{self.branch} {self.chance.random()}", after[""])
-            changed = [
-                Delta(before[path], one) if self.is_thin else one for path, one in after.items() if one != before[path]
-            ]
-            self.requests.append(_request(self.path, self.branch, self.tip, commit.oid, [*changed, commit]))
-            self.tip = commit.oid
+            draw = self.chance.random() if self.is_varied else 1
+            if self.is_varied:
+                self.requests.append(get(f"/{self.path}.git/info/refs?service=git-receive-pack"))
+            if draw < BRANCHING:
+                old, self._side = self._side, self.tip if self._side == ZERO else ZERO
+                self.requests.append(_request(self.path, f"{self.branch}-side/task", old, self._side, []))
+            else:
+                self._commit(is_amended=draw < BRANCHING + AMENDING)
+
+    def _commit(self, *, is_amended: bool) -> None:
+        parent, files = self._parent = (is_amended and self._parent) or (self.tip, self.files)
+        self.files = {directory: dict(inside) for directory, inside in files.items()}
+        before = self._objects()
+        for _ in range(self.chance.randint(1, CHANGED_MAX)):
+            inside, name = self.chance.choice(list(self.files.values())), f"f{self.chance.randrange(FILES)}"
+            inside[name] = _edited(inside[name], self.chance) if self.is_thin else make_text(self.chance)
+        after = self._objects()
+        commit = make_commit(parent, f"{self.branch} {self.chance.random()}", after[""])
+        changed = [
+            Delta(before[path], one) if self.is_thin else one for path, one in after.items() if one != before[path]
+        ]
+        self.requests.append(_request(self.path, self.branch, self.tip, commit.oid, [*changed, commit]))
+        self.tip = commit.oid
 
     def _objects(self) -> dict[str, GitObject]:
         """Files, directories and the root, by path."""
@@ -61,11 +83,21 @@ class _Writer:
 class PushLoad:
     """The writers of one server."""
 
-    def __init__(self, slugs: Sequence[str], writers: int, *, is_roaming: bool = False, is_thin: bool = False) -> None:
+    def __init__(
+        self,
+        slugs: Sequence[str],
+        writers: int,
+        *,
+        is_roaming: bool = False,
+        is_thin: bool = False,
+        is_varied: bool = False,
+    ) -> None:
         """The writers are spread evenly over the repositories. Each keeps to one node, unless it `is_roaming`, as behind a proxy.
 
         `is_thin`: they edit a line of each file and send deltas, as stock git does; else they write files anew.
+        `is_varied`: they ask for the references first, as stock git does, and now and then amend, or make or delete a branch.
         """
+        self._is_varied = is_varied
         self._is_thin = is_thin
         self._is_roaming = is_roaming
         self._slugs = slugs
@@ -80,7 +112,8 @@ class PushLoad:
         """Give empty repositories a first commit, and a branch for each writer."""
         chance = Random(5)
         files = {
-            f"d{directory}": {f"f{name}": _file(chance) for name in range(FILES)} for directory in range(DIRECTORIES)
+            f"d{directory}": {f"f{name}": make_text(chance) for name in range(FILES)}
+            for directory in range(DIRECTORIES)
         }
         trees = {directory: make_tree(inside) for directory, inside in files.items()}
         root = make_commit(None, "first", make_tree(trees))
@@ -99,7 +132,9 @@ class PushLoad:
         for number in range(self._count):
             slug = self._slugs[number % len(self._slugs)]
             own = {directory: dict(inside) for directory, inside in files.items()}
-            self._writers.append(_Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid, self._is_thin))
+            self._writers.append(
+                _Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid, self._is_thin, self._is_varied)
+            )
 
     def prepare(self, pushes: int) -> None:
         """Have every writer make its next requests."""
@@ -133,6 +168,8 @@ class PushLoad:
         return f"{rate:.0f} a second, p50 {1000 * cuts[49]:.0f} ms, p99 {1000 * cuts[98]:.0f} ms, {len(self.failures)} failed"
 
     def _note(self, answer: bytes | OSError, seconds: float) -> None:
+        if isinstance(answer, bytes) and answer.startswith(b"001f# service="):
+            return
         self._seconds.append(seconds)
         if isinstance(answer, OSError):
             self.failures.append(answer)
@@ -141,11 +178,12 @@ class PushLoad:
 
 
 def _request(slug: str, branch: str, old: str, new: str, objects: Sequence[GitObject | Delta]) -> bytes:
-    body = pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000" + make_pack(objects)
+    body = pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000"
+    body += b"" if new == ZERO else make_pack(objects)
     return post(f"/{slug}.git/git-receive-pack", TYPE, body)
 
 
-def _file(chance: Random) -> GitObject:
+def make_text(chance: Random) -> GitObject:
     """Text that deflates to about a half."""
     words = (f"{chance.getrandbits(20):05x}" for _ in range(FILE_BYTES // 6))
     return make_file(" ".join(words).encode())

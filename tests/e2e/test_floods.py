@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.bench.api_load import ApiLoad
 from tests.bench.push_load import PushLoad
 from tests.e2e.cluster import git, list_refs, running_cluster
 
@@ -17,27 +18,30 @@ def own_cluster(tmp_path_factory):
 
 
 @pytest.mark.parametrize(
-    ("repositories", "is_roaming", "is_thin"),
-    [(1, False, False), (WRITERS, False, False), (WRITERS, True, False), (WRITERS, True, True), (2, True, True)],
+    ("repositories", "manners"),
+    [
+        (1, ()),
+        (WRITERS, ()),
+        (WRITERS, ("is_roaming",)),
+        (WRITERS, ("is_roaming", "is_thin")),
+        (2, ("is_roaming", "is_thin")),
+        (2, ("is_roaming", "is_thin", "is_varied")),
+    ],
     ids=[
         "a branch each",
         "a repository each",
         "to the nodes by turns",
         "the same as deltas",
         "deltas of writers that meet",
+        "the same with amends, and branches that come and go",
     ],
 )
-def test_a_flood_is_read_at_every_node_at_once_and_after_all_were_killed(
-    own_cluster, tmp_path, repositories, is_roaming, is_thin
-):
-    cluster, slugs = (
-        own_cluster,
-        [f"flood{repositories}{'r' * is_roaming}{'t' * is_thin}/{number}" for number in range(repositories)],
-    )
+def test_a_flood_is_read_at_every_node_at_once_and_after_all_were_killed(own_cluster, tmp_path, repositories, manners):
+    cluster, slugs = own_cluster, [f"flood{repositories}-{len(manners)}/{number}" for number in range(repositories)]
     ports = [cluster.http_port(node) for node in cluster.numbers]
     for slug in slugs:
         cluster.meshnode("repo", "create", slug)
-    load = PushLoad(slugs, WRITERS, is_roaming=is_roaming, is_thin=is_thin)
+    load = PushLoad(slugs, WRITERS, **dict.fromkeys(manners, True))
     load.begin(ports)
 
     def flood() -> None:
@@ -65,3 +69,24 @@ def test_a_flood_is_read_at_every_node_at_once_and_after_all_were_killed(
         cluster.wait_consistent(slug)
         cluster.meshnode("repo", "verify", slug)
     cluster.wait_quiet()
+
+
+def test_a_flood_by_the_api_is_there_after_all_nodes_were_killed(own_cluster, tmp_path):
+    cluster, slug = own_cluster, "flood/api"
+    PushLoad([slug], WRITERS).begin([cluster.http_port(1)])
+    with ApiLoad(cluster.data, slug, WRITERS) as load:
+        load.commit_files(PUSHES)
+        load.update_references(WRITERS + 1)
+    for node in cluster.numbers:
+        cluster.kill(node)
+    for node in cluster.numbers:
+        cluster.start(node)
+    for node in cluster.numbers:
+        clone = tmp_path / str(node)
+        git("clone", "--quiet", "--bare", cluster.url(node, slug), str(clone))
+        git("fsck", "--full", "--strict", cwd=clone)
+        for writer, tip in enumerate(load.tips):
+            assert git("rev-parse", f"w{writer}", f"second{writer}", cwd=clone).stdout.split() == [tip, tip]
+            assert git("rev-list", "--count", tip, cwd=clone).stdout.split() == [str(PUSHES + 2)]
+    cluster.wait_consistent(slug)
+    cluster.meshnode("repo", "verify", slug)
