@@ -94,8 +94,10 @@ class History:
         return None if line is None else _parse_line(line, self._path)
 
     def after(self, generation: Generation, limit: int) -> list[Round]:
-        """Rounds with generation+1, generation+2, ...; empty where that one is forgotten. Raises Corrupt."""
-        lines = self._lines()
+        """Rounds with generation+1, generation+2, ...; empty where that one is forgotten. Read from the end: who follows
+        events asks after each round. Raises Corrupt.
+        """
+        lines = self._lines_beyond(generation)
         if not lines:
             return []
         first = _parse_line(lines[0], self._path).generation
@@ -164,28 +166,29 @@ class History:
                 while start:
                     start = max(0, size - max(_TAIL_BYTES, 4 * (size - start)))
                     file.seek(start)
-                    lines = file.read(size - start).split(b"\n")[bool(start) : -1]
+                    lines = _without_torn(file.read(size - start).split(b"\n")[bool(start) : -1])
                     if lines and _base_of(lines[0]) <= generation:
                         break
         except FileNotFoundError:
             return []
-        while lines and b"\0" in lines[-1]:
-            lines.pop()
         return lines
 
     def _lines(self, wanted: bytes = b"") -> list[bytes]:
         """Whole lines, or none where `wanted` is in none; the checksums are checked when they are parsed."""
         data = read_file(self._path) or b""
-        lines = data.split(b"\n")[:-1] if wanted in data else []
-        while lines and b"\0" in lines[-1]:
-            lines.pop()
-        return lines
+        return _without_torn(data.split(b"\n")[:-1]) if wanted in data else []
 
 
 def format_line(round_: Round, encoded: bytes = b"") -> bytes:
     """A round as the file has it; `encoded` is its JSON, where that is at hand."""
     body = encoded or encode_round(round_)
     return _checksum(body) + b" " + body + b"\n"
+
+
+def _without_torn(lines: list[bytes]) -> list[bytes]:
+    while lines and b"\0" in lines[-1]:
+        lines.pop()
+    return lines
 
 
 def _parse_line(line: bytes, path: Path) -> Round:

@@ -97,6 +97,26 @@ def test_an_append_that_was_cut_short_is_passed_over_and_overwritten(tmp_path: P
     assert history.after(Generation(0), 9) == made
 
 
+def test_the_last_rounds_are_read_without_those_long_before_them(tmp_path: Path) -> None:
+    path, made = tmp_path / "history", rounds(200, edits=20)
+    history = History(path, 1_000)
+    history.rewrite(made)
+    for after in range(201):
+        assert history.after(Generation(after), 3) == made[after : after + 3]
+    path.write_bytes(b"damaged" + path.read_bytes())
+    assert history.after(Generation(190), 99) == made[190:]
+
+
+@pytest.mark.parametrize("torn_bytes", [100, 16_000, 60_000])
+def test_a_torn_line_hides_no_round_before_it(tmp_path: Path, torn_bytes: int) -> None:
+    path, made = tmp_path / "history", rounds(3, edits=400)
+    history = History(path, 100)
+    history.rewrite(made)
+    path.write_bytes(path.read_bytes() + bytes(torn_bytes) + b"\n")
+    assert history.after(Generation(2), 9) == history.beyond(Generation(2)) == made[2:]
+    assert history.find_request("key 3", "tester", Generation(2)) == made[2]
+
+
 def test_a_history_of_nothing_but_a_cut_append_is_empty(tmp_path: Path) -> None:
     path = tmp_path / "history"
     path.write_bytes(b"3f2a {")
