@@ -55,6 +55,7 @@ from tests.crash.writes import (
     PushSha256,
     References,
     Rename,
+    SharedEdits,
     SharedRound,
 )
 
@@ -66,6 +67,7 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
         Push,
         PushSha256,
         PushAtParticipant,
+        SharedEdits,
         SharedRound,
         CompetingRounds,
         References,

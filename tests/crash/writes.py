@@ -103,6 +103,21 @@ class SharedRound(Push):
         await site.publish(self.writes, round_)
 
 
+class SharedEdits(SharedRound):
+    """Behind it a round without objects, in which references go, packed or loose, and come at what a branch names."""
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        await super().act(site)
+        await site.publish(self.writes, await site.vote(self.writes.update({NESTED: site.objects.third})))
+
+    async def act(self, site: Site) -> None:
+        await site.stores.reader.snapshot(KEY)
+        third = site.objects.third
+        changes = {NESTED: None, RefName("refs/heads/agent/0"): None, SIDE: third, TAG: third}
+        await site.publish(self.writes, await site.vote(self.writes.update(changes)))
+
+
 class CompetingRounds(Push):
     """Two pushes are voted for on one base, one wins, and a third follows."""
 

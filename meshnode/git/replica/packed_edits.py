@@ -2,7 +2,7 @@
 
     lock packed-refs -> is each reference where its edit starts? -> write all, sync, rename -> the loose files that hid some go
 
-For the rounds that many small pushes share, and for first pushes. Only what is plain is done here, as in `loose_refs.py`; else nothing is, and that
+For the rounds that many small pushes share, and for first pushes. Only what is plain is done here (`known_targets.py`); else nothing is, and that
 module or git is asked. The rename moves all references that have no loose file at once.
 
 Source: git's refs/packed-backend.c; packed-refs' header as git writes it.
@@ -12,8 +12,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Sequence
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -24,9 +24,10 @@ from meshnode.core.refs import RefEdit
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import not_gone, read_file, sync_directory
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.loose_refs import PACKED_BYTES_MAX, are_in
+from meshnode.git.replica.known_targets import Opening, Refs, find_tags, no_pack
+from meshnode.git.replica.loose_refs import PACKED_BYTES_MAX
 from meshnode.git.replica.packed_lines import PackedLines
-from meshnode.git.replica.packs import PackFile, open_pack
+from meshnode.git.replica.packs import open_pack
 from meshnode.git.replica.ref_lock import RefLock
 
 EDITS_MIN: Final = 4
@@ -42,8 +43,6 @@ TAGS_MAX: Final = 8
 """Annotated tags that may lead to each other."""
 _TAG: Final = re.compile(rb"object ([0-9a-f]+)\ntype ([a-z]+)\n")
 
-Opening = Callable[[], AbstractContextManager[PackFile]]
-
 
 class Repacked(NamedTuple):
     """What packed-refs is to hold after a round."""
@@ -54,17 +53,21 @@ class Repacked(NamedTuple):
     """The edits whose references have a loose file, which is locked, and is to go when `data` is in its place."""
 
 
-def write_together(git_dir: Path, object_format: str, edits: Sequence[RefEdit], pack: str) -> Sequence[RefEdit] | None:
+def write_together(
+    git_dir: Path, object_format: str, edits: Sequence[RefEdit], pack: str, base: Refs
+) -> Sequence[RefEdit] | None:
     """Bring references to the `new` of each edit, durably; None where that is not done here, and nothing was changed.
 
-    `pack` is the round's, without a suffix. Returned are the edits whose loose files went, which is not durable yet
+    `pack` is the round's, without a suffix, "" for none; `base` as of `find_tags`. Returned are the edits whose loose files went, which is not durable yet
     (`refs.sync_loose`). Raises OSError: then all of them may have been moved, or none.
     """
     if len(edits) < EDITS_MIN:
         return None
-    opening = partial(open_pack, f"{pack}.pack", f"{pack}.idx", HASH_BYTES[object_format])
+    opening = no_pack(object_format)
+    if pack:
+        opening = partial(open_pack, f"{pack}.pack", f"{pack}.idx", HASH_BYTES[object_format])
     with ExitStack() as held:
-        planned = lock_packed(held, git_dir, edits, opening) if are_in(edits, opening()) else None
+        planned = None if find_tags(edits, opening, base) is None else lock_packed(held, git_dir, edits, opening)
         if planned is None:
             return None
         planned.lock.write(planned.data)

@@ -11,7 +11,7 @@ import fcntl
 import logging
 import os
 import weakref
-from collections.abc import AsyncIterator, Callable, Collection, Container
+from collections.abc import AsyncIterator, Callable, Collection, Container, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
 from itertools import islice
@@ -20,7 +20,7 @@ from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, MeshError, Overloaded, ReplicaBehind, RepositoryNotFound
-from meshnode.base.ids import Generation, PartitionId, RoundId
+from meshnode.base.ids import Generation, PartitionId, RefName, RefValue, RoundId
 from meshnode.base.keyed_locks import Held, Turn
 from meshnode.base.lru import LruCache
 from meshnode.config import ReplicationSettings
@@ -331,6 +331,11 @@ class ReplicaFiles:
         snapshot = await on_disk(snapshot_of, state.generation, disk.refs, disk.peeled, state.object_format)
         self.snapshots.put(key, snapshot)
         return snapshot
+
+    def references_before(self, round_: Round) -> Mapping[RefName, RefValue]:
+        """The references that a round begins with, where they are in memory; else none."""
+        known = self.snapshots.peek(round_.key)
+        return known.refs if known is not None and known.generation == round_.base_generation else {}
 
     def share_snapshot(self, fork: Round) -> None:
         """Let a fork that was just made have its parent's snapshot, where that is in memory and of the same references."""

@@ -35,6 +35,7 @@ from meshnode.git.replica.journal import (
     write_first_record,
     write_record,
 )
+from meshnode.git.replica.known_targets import Refs
 from meshnode.git.replica.loose_refs import write_loose_refs
 from meshnode.git.replica.packed_edits import write_together
 from meshnode.git.replica.quarantine import remove_empty_quarantine
@@ -110,8 +111,8 @@ class RoundSteps:
         record, unsynced = self._keep_objects(round_, directory, inheritance)
         return [*unsynced, write_first_record(directory, record)]
 
-    def publish(self, round_: Round) -> bool:
-        """Let git see the round's objects; where references can be moved without a process, do all that is left, and say so."""
+    def publish(self, round_: Round, base: Refs) -> bool:
+        """Let git see the round's objects; where references can be moved from `base` without a process, do all that is left, and say so."""
         key = round_.key
         self._replicas.begin_change(key)
         pack_id, encoded = self._publish_objects(key, round_.round_id)
@@ -119,11 +120,11 @@ class RoundSteps:
             put_inheritance(self._layout.repository(key), round_.round_id)
         edits = [edit for edit in round_.edits if edit.name != HEAD]
         left: Sequence[RefEdit] | None = None if edits else ()
-        if edits and pack_id:
-            pack = f"{self._layout.packs(key)}/pack-{pack_id}"
+        if edits:
+            pack = pack_id and f"{self._layout.packs(key)}/pack-{pack_id}"
             git_dir = self._layout.repository(key)
-            left = write_together(git_dir, round_.object_format, edits, pack)
-            if left is None and write_loose_refs(git_dir, round_.object_format, edits, pack):
+            left = write_together(git_dir, round_.object_format, edits, pack, base)
+            if left is None and pack and write_loose_refs(git_dir, round_.object_format, edits, pack):
                 left = edits
         if left is None:
             return False

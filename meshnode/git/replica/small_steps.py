@@ -16,7 +16,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
-from meshnode.base.ids import HEAD, SYMBOLIC, ObjectId, RefName, RefValue
+from meshnode.base.ids import HEAD, SYMBOLIC, RefName
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import Round
 from meshnode.git.disk.files import disk_errors
@@ -27,9 +27,9 @@ from meshnode.git.disk.threads import Batches
 from meshnode.git.replica.history import format_line
 from meshnode.git.replica.joined_packs import PACKS
 from meshnode.git.replica.journal import HASH_BYTES, JournalRecord, format_record, parse_record
-from meshnode.git.replica.loose_refs import are_in, lock_at_start
-from meshnode.git.replica.pack_writer import write_pack
-from meshnode.git.replica.packed_edits import EDITS_MIN, PACKED_REFS, Opening, lock_packed
+from meshnode.git.replica.known_targets import Opening, Refs, beyond_branches, find_tags, no_pack
+from meshnode.git.replica.loose_refs import lock_at_start
+from meshnode.git.replica.packed_edits import EDITS_MIN, PACKED_REFS, lock_packed
 from meshnode.git.replica.packs import open_pack_of
 from meshnode.git.replica.ref_lock import RefLock
 from meshnode.git.replica.refs import format_value
@@ -46,12 +46,10 @@ CROWD: Final = 4
 """Steps in one batch from which on writers wait for each other's files."""
 _NAME_BYTES_MAX: Final = 250
 """A reference that is no longer can be a file, and so can its lock."""
-_BRANCHES: Final = "refs/heads/"
 _JOURNAL: Final = "mesh/journal"
 _HISTORY: Final = "mesh/history"
 _NEW: Final = [*(FileState(f"{name}/", b"") for name in (*DIRECTORIES, "mesh", _JOURNAL)), FileState(_HISTORY, b"")]
 
-_Refs = Mapping[RefName, RefValue]
 _Locked = tuple[list[FileState], Mapping[RefName, RefLock]]
 """What the files of references are to be, and the locks that become some of them."""
 
@@ -89,14 +87,14 @@ class SmallSteps:
         yield from self._redo.promise(round_.key, files)
         return True
 
-    def _publish(self, round_: Round, base: _Refs) -> Generator[None, None, Sequence[RefEdit] | None]:
+    def _publish(self, round_: Round, base: Refs) -> Generator[None, None, Sequence[RefEdit] | None]:
         key, kept = round_.key, f"{_JOURNAL}/{round_.round_id}"
         record = self._redo.read(key, f"{kept}.json")
         if record is None or self._replicas.history(key).is_too_long(round_.generation):
             return None
         pack_id, encoded = parse_record(record, round_.round_id)
         objects = self._plan_objects(round_, kept, pack_id) if pack_id else []
-        tags = None if objects is None else _find_tags(round_, objects, base)
+        tags = None if objects is None else find_tags(round_.edits, _opening(round_, objects), base)
         if objects is None or tags is None or self._is_below_logged(round_):
             return None
         line, gone = format_line(round_, encoded), FileState(f"{kept}.json", None)
@@ -139,14 +137,12 @@ class SmallSteps:
             if any(edit.name == HEAD for edit in round_.edits):
                 return False
         edits = [edit for edit in round_.edits if edit.name != HEAD]
-        return all(map(_is_plain, edits)) and (round_.has_pack or not _beyond_branches(edits, self._base_of(round_)))
+        return all(map(_is_plain, edits)) and (round_.has_pack or not beyond_branches(edits, self._base_of(round_)))
 
-    def _base_of(self, round_: Round) -> _Refs:
+    def _base_of(self, round_: Round) -> Refs:
         """The references that a round begins with, where they are few and in memory; else none."""
-        known = self._replicas.snapshots.peek(round_.key)
-        if known is None or known.generation != round_.base_generation or len(known.refs) > PACKED_REFS_MAX:
-            return {}
-        return known.refs
+        refs = self._replicas.references_before(round_)
+        return refs if len(refs) <= PACKED_REFS_MAX else {}
 
     def _is_below_logged(self, round_: Round) -> bool:
         """Whether the log has the file of a deleted reference where another needs a directory: a start could not make both so."""
@@ -189,27 +185,9 @@ class SmallSteps:
 
 def _opening(round_: Round, objects: Sequence[FileState]) -> Opening:
     """What opens the pack among a round's files; an empty one where it has none."""
-    whole = None if objects else write_pack({}, round_.object_format)
-    pack, index = (whole.data, whole.index) if whole else (objects[0].data, objects[1].data)
-    return partial(open_pack_of, pack or b"", index or b"", HASH_BYTES[round_.object_format])
-
-
-def _find_tags(round_: Round, objects: Sequence[FileState], base: _Refs) -> list[RefEdit] | None:
-    """The edits that lead to annotated tags; None unless all that references are to name is known to be there, and of a kind that they may name."""
-    edits = [edit for edit in round_.edits if edit.name != HEAD and edit.new is not None]
-    opening = _opening(round_, objects)
-    if not are_in(edits, opening()) and not are_in(edits := _beyond_branches(edits, base), opening()):
-        return None
-    if others := [edit for edit in edits if not edit.name.startswith(_BRANCHES)]:
-        with opening() as pack:
-            return [edit for edit in others if pack.kind_of(ObjectId(edit.new or "")) == "tag"]
-    return []
-
-
-def _beyond_branches(edits: Sequence[RefEdit], base: _Refs) -> list[RefEdit]:
-    """The edits that lead to something which no branch names: what one does is a commit, and is there."""
-    tips = {value for name, value in base.items() if name.startswith(_BRANCHES)} if edits else ()
-    return [edit for edit in edits if edit.new is not None and edit.new not in tips]
+    if not objects:
+        return no_pack(round_.object_format)
+    return partial(open_pack_of, objects[0].data or b"", objects[1].data or b"", HASH_BYTES[round_.object_format])
 
 
 def _is_packed(edits: Sequence[RefEdit]) -> bool:

@@ -275,7 +275,8 @@ class GitReplicaStore:
                 return await self._delete(state, round_)
             journalled = next(one for one in state.prepared if one.round_id == round_.round_id)
             tags = await self._small.publish(journalled)
-            if tags is None and not await on_disk(self._steps.publish, journalled):
+            base = self._replicas.references_before(round_)
+            if tags is None and not await on_disk(self._steps.publish, journalled, base):
                 git_dir = self._layout.repository(key)
                 edits = await write_edits(self._replicas.commands, git_dir, round_.object_format, round_.edits)
                 self._step(APPLY_REFS)

@@ -18,8 +18,9 @@ from tests.adapters.git.sample import git
 NAMES = ["a", "a/b", "a/b/c", "a/d", "b", "b-", "x/y", "x/z", "x.y", "\u00fc", "y", "z/1", "z/2", "z"]
 
 
-def together(repository: Repository, *edits: RefEdit) -> bool:
-    left = write_together(repository.path, repository.object_format, edits, str(repository.index.with_suffix("")))
+def together(repository: Repository, *edits: RefEdit, has_pack: bool = True) -> bool:
+    pack = str(repository.index.with_suffix("")) if has_pack else ""
+    left = write_together(repository.path, repository.object_format, edits, pack, {} if has_pack else repository.refs())
     if left is not None:
         sync_loose(repository.path, left)
     return left is not None
@@ -58,11 +59,31 @@ def test_loose_and_packed_ones_move_at_once_and_tags_keep_what_they_lead_to(repo
     assert (repository.path / "packed-refs").read_bytes() == before, "git writes the same"
 
 
+def test_without_objects_references_go_and_are_led_to_what_a_branch_names(repository: Repository) -> None:
+    first, second, *_ = repository.commits
+    assert together(repository, *made(repository), edit("refs/tags/v1", None, repository.tag))
+    assert repository.by_git(edit("refs/heads/n1", first, second))
+    edits = [
+        edit("refs/heads/n0", first, None),
+        edit("refs/heads/n1", second, None),
+        edit("refs/tags/v1", repository.tag, None),
+        edit("refs/tags/light", None, second),
+    ]
+    assert not together(repository, *edits, edit("refs/tags/v2", None, repository.tag), has_pack=False), (
+        "a tag names it"
+    )
+    assert together(repository, *edits, has_pack=False)
+    assert repository.refs() == {"refs/heads/n2": first, "refs/heads/n3": first, "refs/tags/light": second}
+    before = (repository.path / "packed-refs").read_bytes()
+    git("pack-refs", "--all", path=repository.path)
+    assert (repository.path / "packed-refs").read_bytes() == before, "git writes the same"
+
+
 def test_what_is_not_plain_is_left_to_others(repository: Repository) -> None:
     first, second, *_ = repository.commits
     assert not together(repository, *made(repository, EDITS_MIN - 1)), "few"
     assert not together(repository, *made(repository), edit("refs/heads/v1", None, repository.tag)), "a branch of a tag"
-    assert not together(repository, *made(repository), edit("refs/heads/gone", first, None)), "a deletion"
+    assert not together(repository, *made(repository), edit("refs/heads/gone", first, None)), "a deletion of nothing"
     assert repository.by_git(edit("refs/heads/n3", None, second))
     assert not together(repository, *made(repository)), "there already"
     packed = repository.path / "packed-refs"
@@ -101,7 +122,7 @@ def test_any_edits_leave_what_git_would_leave(tmp_path: Path, seed: int) -> None
             name = f"refs/{chance.choice(('heads', 'heads', 'tags'))}/{short}"
             old = now.get(name) if chance.random() < 0.97 else chance.choice(mine.commits)
             tags = [mine.tag, mine.tag_of_tag] if name.startswith("refs/tags/") else []
-            edits.append(edit(name, old, chance.choice([*mine.commits, *tags])))
+            edits.append(edit(name, old, chance.choice([*mine.commits, *tags, *[None] * bool(old)])))
         is_moved = together(mine, *edits)
         moved += is_moved
         assert twin.by_git(*edits) or not is_moved, edits
