@@ -147,8 +147,11 @@ class Workshop(Protocol):
         """A commit of the replica or of this workshop. Raises NotFound."""
         ...
 
-    def pack(self, tip: ObjectId, haves: Sequence[ObjectId]) -> AsyncIterator[bytes]:
-        """A thin pack of what `tip` reaches and `haves`, commits of the replica, do not."""
+    def pack(self, tip: ObjectId, haves: Sequence[ObjectId], *, bytes_max: int = 0) -> AsyncIterator[bytes]:
+        """A thin pack of what `tip` reaches and `haves`, commits of the replica, do not.
+
+        A small one may do without deltas, unless it would have more than `bytes_max` then; 0 is no limit.
+        """
         ...
 
 

@@ -19,7 +19,6 @@ from typing import Final
 
 from meshnode.base.errors import Fenced, InvalidRequest, RefConflict
 from meshnode.base.ids import HEAD, SYMBOLIC, ObjectId, RefValue, symbolic_target
-from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.records import RecordAt
@@ -137,7 +136,7 @@ class _Run:
         )
 
     async def _attempt(self) -> OperationResult:
-        record, snapshot = await self._writer.base(self._key)
+        at, snapshot = await self._writer.base(self._key)
         done = await self._repetition()
         if done is not None:
             return done
@@ -153,7 +152,7 @@ class _Run:
                 merged=made.merged,
                 stopped_at=made.stopped_at,
             )
-        return await self._write(record, base, made)
+        return await self._write(at, base, made)
 
     def _head(self, snapshot: RefsSnapshot) -> ObjectId | None:
         """What the reference holds. Raises RefConflict where that is not what is expected."""
@@ -167,8 +166,9 @@ class _Run:
             raise InvalidRequest("the reference is symbolic; name the one it leads to", ref=target.ref)
         return None if actual is None else ObjectId(actual)
 
-    async def _write(self, record: Record, base: Base, made: Made) -> OperationResult:
-        delivery = self._delivery = Delivery.to(self._writer, record)
+    async def _write(self, built_at: RecordAt, base: Base, made: Made) -> OperationResult:
+        assert built_at.record is not None
+        delivery = self._delivery = Delivery.to(self._writer, built_at.record)
         target = self._target
         old = None if base.head is None else RefValue(base.head)
         new = None if made.new is None else RefValue(made.new)
@@ -212,7 +212,8 @@ class _Run:
         if not made.has_objects or made.new is None:
             return await deliver(None)
         haves = _haves(made, base.snapshot)
-        async with aclosing(self._workshop.pack(made.new, haves)) as pack:  # type: ignore[type-var]
+        packing = self._workshop.pack(made.new, haves, bytes_max=built_at.config.input_bytes_max)
+        async with aclosing(packing) as pack:  # type: ignore[type-var]
             return await deliver(pack)
 
     async def _repetition(self) -> OperationResult | None:

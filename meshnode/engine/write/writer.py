@@ -112,13 +112,13 @@ class Writer:
         """Check that enough replicas are consistent for anyone to write. Raises ReadOnly; RepositoryNotFound: deleted."""
         self._check_writable(record, self.membership.partition(record.partition))
 
-    async def base(self, key: ReplicaKey) -> tuple[Record, RefsSnapshot]:
-        """The record and the references a write would be made on now. Raises as `write` does before its draft."""
+    async def base(self, key: ReplicaKey) -> tuple[RecordAt, RefsSnapshot]:
+        """The record, which exists, and the references a write would be made on now. Raises as `write` does before its draft."""
         at = await self.records.read(key)
         snapshot = await self.check_base(key, at)
         if at.record is None or snapshot is None:
             raise RepositoryNotFound("no such repository", repository=key.repository)
-        return at.record, snapshot
+        return at, snapshot
 
     def shipment(
         self,

@@ -220,9 +220,10 @@ class GitWorkshop:
             raise NotFound(f"the object is no {kind.value}", oid=oid, kind=found.value)
         return data
 
-    async def pack(self, tip: ObjectId, haves: Sequence[ObjectId]) -> AsyncIterator[bytes]:
+    async def pack(self, tip: ObjectId, haves: Sequence[ObjectId], *, bytes_max: int = 0) -> AsyncIterator[bytes]:
         """A thin pack of what is new; git is stopped when the iterator is closed."""
-        if self.held is not None and (whole := await self.held.pack(tip, haves, self._read_replica)):
+        whole = None if self.held is None else await self.held.pack(tip, haves, self._read_replica)
+        if whole is not None and not 0 < bytes_max < len(whole):
             yield whole
             return
         process = await self.commands.open(

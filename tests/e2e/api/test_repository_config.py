@@ -12,7 +12,7 @@ from meshnode.v1 import operation_pb2 as pb
 from meshnode.v1 import ref_pb2
 from meshnode.v1 import repository_config_pb2 as config_pb
 from tests.e2e.api.caller import Api
-from tests.e2e.api.workbench import COMMITTER, commit_files
+from tests.e2e.api.workbench import COMMITTER, commit_files, put
 from tests.e2e.cluster import Cluster, git, list_refs
 
 SET = "RepositoryService/SetConfig"
@@ -117,6 +117,16 @@ def test_packs_larger_than_configured_are_refused_pushed_or_made(
         commit_files(api, repository, (noise, []), branch=TOPIC)
     configure(api, repository, node=1, maxInputSize="1m")
     git("push", "--quiet", cluster.url(2, repository), "topic", cwd=work)
+
+
+def test_a_small_edit_of_a_file_above_the_limit_is_taken_as_a_delta(api: Api, repository: str) -> None:
+    noise = os.urandom(50_000)
+    commit_files(api, repository, put("noise", noise), branch=TOPIC)
+    configure(api, repository, node=1, maxInputSize="10k")
+    edited = commit_files(api, repository, put("noise", noise + b"more"), branch=TOPIC)
+    assert edited.outcome == pb.OperationResponse.OUTCOME_WRITTEN
+    with pytest.raises(TooLarge):
+        commit_files(api, repository, put("noise", os.urandom(50_000)), branch=TOPIC)
 
 
 def test_only_allowed_keys_and_the_expected_version_are_taken(cluster: Cluster, api: Api, repository: str) -> None:
