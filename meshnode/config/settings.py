@@ -122,7 +122,7 @@ class OperationSettings:
     """`[operations]`: what a write that makes objects by RPC (commit files, merge, rebase ...) may bring and do."""
 
     workshops_max: int = 64
-    """Operations that build objects at once on this node; one more is refused."""
+    """Operations at once on this node that need git, the disk or more than 256 KiB; one more is refused."""
     file_bytes_max: int = 1 << 30
     """Largest file of one operation."""
     bytes_max: int = 4 << 30

@@ -109,7 +109,7 @@ class CommitFacts:
 class Workshop(Protocol):
     """A place beside one replica: sees the replica's objects, keeps new ones to itself, and goes with all it holds.
 
-    Every method may raise Overloaded (a limit, no space left), DeadlineExceeded and Corrupt.
+    Every method may raise Overloaded (a limit, no place, no space left), DeadlineExceeded and Corrupt.
     """
 
     @property
@@ -120,6 +120,10 @@ class Workshop(Protocol):
     @property
     def patches(self) -> Patches:
         """Patches in this workshop."""
+        ...
+
+    def count(self, size_bytes: int) -> None:
+        """Count what the caller keeps in memory as long as the workshop."""
         ...
 
     async def add_blob(self, content: AsyncIterator[bytes]) -> ObjectId:
@@ -161,7 +165,6 @@ class Workshops(Protocol):
     def open(self, key: ReplicaKey, object_format: str) -> AbstractAsyncContextManager[Workshop]:
         """An empty workshop, removed soon after its end however that comes about.
 
-        Raises:
-            Overloaded: too many workshops are open, or no space left.
+        It takes one of the node's places when it first needs the disk, a process or much memory.
         """
         ...

@@ -42,6 +42,8 @@ from meshnode.ports import (
 
 BRANCHES: Final = "refs/heads/"
 TAGS: Final = "refs/tags/"
+ACTION_BYTES: Final = 300
+"""What a file action takes in memory, its paths aside."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -89,6 +91,7 @@ class RecipeBook:
                     raise Overloaded("too many file actions", actions_max=self.settings.actions_max)
                 if part.action is None:
                     raise InvalidRequest("a file action is needed here")
+                workshop.count(ACTION_BYTES + len(part.action.path) + len(part.action.source))
                 blob = None if part.content is None else await workshop.add_blob(part.content)
                 actions.append(replace(part.action, blob=blob))
         return actions

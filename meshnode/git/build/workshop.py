@@ -4,7 +4,7 @@
     open -> blobs, trees, commits (loose, never synced) -> pack -> the way of a push -> removed
 
 The directory is made only when git or a worker has to see something, or much was written; until then objects are held in memory
-(`held_objects.py`). So a commit of some files costs no file and no process.
+(`held_objects.py`). So a commit of some files costs no file and no process, and takes none of the node's places for operations.
 
 A workshop holds no promise, as a quarantine holds none: it goes after its operation, behind the answer, and a node that
 starts throws every one away. Git commands run in it see the replica's objects through its alternates and write to it only.
@@ -20,6 +20,7 @@ import os
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, Final
@@ -45,6 +46,8 @@ from meshnode.ports import CommitFacts, Merges, NewCommit, NewTag, ObjectKind, O
 
 INLINE_BYTES_MAX: Final = 1 << 20
 """A file up to this is kept in memory until it is whole; a larger one goes to the disk first."""
+UNPLACED_BYTES_MAX: Final = 256 << 10
+"""What a workshop may be given and may read without a place. Of such there are as many as calls (`rpc/pipeline/admission.py`)."""
 OBJECT_BYTES_MAX: Final = 64 << 20
 """Largest tree or commit that is read; a tree of a million entries has about 40 MB."""
 STEP_MS: Final = 120_000
@@ -86,15 +89,14 @@ class GitWorkshops:
 
     @asynccontextmanager
     async def open(self, key: ReplicaKey, object_format: str) -> AsyncIterator[GitWorkshop]:
-        """An empty workshop, removed after its end, which nobody waits for. Raises Overloaded."""
-        path = self._replicas.new_workshop(key, self._settings.workshops_max)
+        """An empty workshop, removed after its end, which nobody waits for."""
         workshop = GitWorkshop(
             commands=self._replicas.commands,
             objects=self._objects,
             settings=self._settings,
             key=key,
             object_format=object_format,
-            path=path,
+            new_place=partial(self._replicas.new_workshop, key, self._settings.workshops_max),
             repository=self._replicas.layout.repository(key),
             merging=self._merging,
             patching=self._patching,
@@ -103,9 +105,10 @@ class GitWorkshops:
         try:
             yield workshop
         finally:
-            self._replicas.end_workshop(path)
-            if workshop.held is None:
-                await self._begin_removal(path)
+            if workshop.place is not None:
+                self._replicas.end_workshop(workshop.place)
+                if workshop.held is None:
+                    await self._begin_removal(workshop.place)
 
     async def _begin_removal(self, path: Path) -> None:
         removal = asyncio.get_running_loop().run_in_executor(self._remover, _remove, path)
@@ -124,14 +127,16 @@ class GitWorkshop:
     settings: OperationSettings
     key: ReplicaKey
     object_format: str
-    path: Path
-    """Not there before `directory`."""
+    new_place: Callable[[], Path]
     repository: Path
     merging: Callable[[GitWorkshop], Merges]
     patching: Callable[[GitWorkshop], Patches]
     held: HeldObjects | None
     """None from the moment that the directory is being made."""
+    place: Path | None = None
+    """None while it needs no directory, no worker and little memory. Nothing is there before `directory`."""
     _bytes_taken: int = 0
+    _bytes_counted: int = 0
 
     @property
     def merges(self) -> Merges:
@@ -142,6 +147,12 @@ class GitWorkshop:
     def patches(self) -> Patches:
         """Patches in this workshop."""
         return self.patching(self)
+
+    def count(self, size_bytes: int) -> None:
+        """Count what is kept in memory for this workshop. Raises Overloaded."""
+        self._bytes_counted += size_bytes
+        if self._bytes_counted > UNPLACED_BYTES_MAX:
+            self._take_place()
 
     # ------------------------------------------------------------ objects
 
@@ -158,6 +169,7 @@ class GitWorkshop:
                     raise Overloaded("the file is too large", bytes_max=self.settings.file_bytes_max)
                 if self._bytes_taken > self.settings.bytes_max:
                     raise Overloaded("the operation brings too much", bytes_max=self.settings.bytes_max)
+                self.count(len(piece))
                 data += piece
                 if len(data) > INLINE_BYTES_MAX:
                     if spool is None:
@@ -216,6 +228,7 @@ class GitWorkshop:
             if other is None:
                 raise NotFound("no such object", oid=oid)
             found, data = other.info.kind, other.data
+            self.count(len(data))
         if found is not kind:
             raise NotFound(f"the object is no {kind.value}", oid=oid, kind=found.value)
         return data
@@ -226,27 +239,30 @@ class GitWorkshop:
         if whole is not None and not 0 < bytes_max < len(whole):
             yield whole
             return
+        directory = await self.directory()
         process = await self.commands.open(
-            _PACK, git_dir=await self.directory(), environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=CONFIG
+            _PACK, git_dir=directory, environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=CONFIG
         )
         async with process:
             process.feed("".join([f"{tip}\n", *(f"^{oid}\n" for oid in haves)]).encode())
             while chunk := await process.read_bulk():
                 yield chunk
             if await process.wait() != 0:
-                raise failure_in("pack what was built", process.returncode or 0, process.stderr_tail, self.path)
+                raise failure_in("pack what was built", process.returncode or 0, process.stderr_tail, directory)
 
     # ------------------------------------------------------------ for what is built on this
 
     async def directory(self) -> Path:
-        """The workshop as a repository, with all that was written; it is made now where it is not there."""
+        """The workshop as a repository, with all that was written; it is made now where it is not there. Raises Overloaded."""
+        place = self._take_place()
         held, self.held = self.held, None
         if held is not None:
-            await on_disk(self._make, held)
-        return self.path
+            await on_disk(self._make, place, held)
+        return place
 
     async def source(self) -> Path:
         """Where workers read: the replica, which they have open and warm, until something may have been written here."""
+        self._take_place()
         return self.repository if self.held is not None and not self.held.contents else await self.directory()
 
     async def git(
@@ -264,9 +280,10 @@ class GitWorkshop:
         Raises:
             InvalidRequest, Corrupt, Overloaded: git gave another exit code.
         """
+        directory = await self.directory()
         done = await self.commands.run(
             args,
-            git_dir=await self.directory(),
+            git_dir=directory,
             stdin=stdin,
             environment={**PLAIN, **environment},
             deadline_ms=STEP_MS,
@@ -274,16 +291,21 @@ class GitWorkshop:
         )
         stderr = done.stderr.decode(errors="replace")
         if done.returncode not in expected or has_unread(stderr):
-            raise failure_in(what, done.returncode, stderr, self.path)
+            raise failure_in(what, done.returncode, stderr, directory)
         return done
 
     @property
     def _own_objects(self) -> Path:
-        return self.path / "objects"
+        return self._take_place() / "objects"
 
-    def _make(self, held: HeldObjects) -> None:
+    def _take_place(self) -> Path:
+        if self.place is None:
+            self.place = self.new_place()
+        return self.place
+
+    def _make(self, place: Path, held: HeldObjects) -> None:
         shared = [*alternates_of(self.repository), self.repository / "objects"]
-        write_skeleton(self.path, self.object_format, "".join(f"{objects}\n" for objects in shared))
+        write_skeleton(place, self.object_format, "".join(f"{objects}\n" for objects in shared))
         write_loose_objects(self._own_objects, self.object_format, held.contents.values())
 
     async def _read_replica(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:

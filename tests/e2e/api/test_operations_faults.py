@@ -37,10 +37,11 @@ SETTINGS = {
     "MESHNODE_OPERATIONS__FILE_BYTES_MAX": str(FILE_BYTES_MAX),
     "MESHNODE_OPERATIONS__BYTES_MAX": str(2 * FILE_BYTES_MAX),
     "MESHNODE_OPERATIONS__ACTIONS_MAX": "50",
-    "MESHNODE_OPERATIONS__WORKSHOPS_MAX": "24",
+    "MESHNODE_OPERATIONS__WORKSHOPS_MAX": "8",
     "MESHNODE_OPERATIONS__COMMITS_MAX": str(COMMITS_MAX),
 }
 WRITERS = 16
+"""More than there are places for operations."""
 
 
 def leave(upload: asyncio.Task[None]) -> None:

@@ -130,7 +130,7 @@ async def full_site(tmp_path: Path) -> AsyncIterator[Site]:
 async def loose(workshop: GitWorkshop) -> set[str]:
     """The kinds of what lies in a workshop, and how many of each."""
     oids = ["".join(path.parts[-2:]) for path in (await workshop.directory() / "objects").glob("??/*")]
-    kinds = [git("cat-file", "-t", oid, path=workshop.path).decode().strip() for oid in oids]
+    kinds = [git("cat-file", "-t", oid, path=workshop.place).decode().strip() for oid in oids]
     return {f"{kinds.count(kind)} {kind}" for kind in kinds}
 
 
@@ -233,7 +233,7 @@ async def test_merge_in_a_workshop_leaves_its_trees_there_and_no_commits(site: S
         assert await workshop.merges.relate(site.oids["new"], site.oids["newer"]) is MergeRelation.DIVERGED
         merged = await workshop.merges.merge(site.oids["new"], site.oids["newer"], Favour.NONE)
         assert await loose(workshop) == {"2 tree"}
-        assert git("ls-tree", "-r", "--name-only", merged.tree, path=workshop.path).split() == [
+        assert git("ls-tree", "-r", "--name-only", merged.tree, path=workshop.place).split() == [
             b"a/new",
             b"a/newer",
             b"a/x",
@@ -264,5 +264,5 @@ async def test_steps_go_on_from_trees_of_the_workshop_whoever_wrote_them(site: S
         assert not by_git.conflicts
         assert by_git.tree == (await workshop.merges.merge_trees(long, moved, edited)).tree
         back = (await workshop.merges.merge_trees(newer, third.tree, base)).tree
-        names = git("ls-tree", "-r", "--name-only", back, path=workshop.path).split()
+        names = git("ls-tree", "-r", "--name-only", back, path=workshop.place).split()
         assert names == [b"a/new", b"a/x", b"b/y", b"text"]

@@ -15,11 +15,12 @@ from meshnode.config import OperationSettings, ReplicationSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.build.merges import GitMerges
 from meshnode.git.build.patches import GitPatches
-from meshnode.git.build.workshop import REMOVALS_MAX, REMOVERS, GitWorkshops
+from meshnode.git.build.workshop import REMOVALS_MAX, REMOVERS, UNPLACED_BYTES_MAX, GitWorkshops
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.worker.pool import WorkerPool
+from meshnode.ports import ActionKind, NewCommit, Person, TreeAction
 from tests.adapters.git.sample import build_repository, git
 
 KEY = ReplicaKey(PartitionId(1), RepositoryId("0" * 32))
@@ -55,13 +56,39 @@ async def test_only_so_many_workshops_are_open_and_each_place_comes_back(tmp_pat
         for _ in range(2):
             await (await stack.enter_async_context(site.workshops.open(KEY, "sha1"))).directory()
         with pytest.raises(Overloaded, match="too many operations") as refusal:
-            await stack.enter_async_context(site.workshops.open(KEY, "sha1"))
+            await (await stack.enter_async_context(site.workshops.open(KEY, "sha1"))).directory()
         assert refusal.value.fields["count_max"] == 2
         assert len(list(site.incoming.iterdir())) == 2
     async with site.workshops.open(KEY, "sha1") as workshop:
+        await workshop.directory()
         assert (await workshop.read_commit(site.id_of("main"))).oid == site.id_of("main")
     await site.workshops.close()
     assert list(site.incoming.iterdir()) == []
+    await site.pool.close()
+
+
+async def test_a_workshop_takes_a_place_for_much_memory_or_a_worker_and_none_for_a_small_commit(tmp_path):
+    site = Site(tmp_path, OperationSettings(workshops_max=0))
+    main, ada = site.id_of("main"), Person(name="Ada", email="ada@example.org", seconds=1, offset_minutes=0)
+    async with site.workshops.open(KEY, "sha1") as workshop:
+        action = TreeAction(kind=ActionKind.PUT, path=b"new", blob=await workshop.add_blob(pieces(b"new")))
+        tree = await workshop.edit_tree((await workshop.read_commit(main)).tree, [action])
+        tip = await workshop.write_commit(NewCommit(tree=tree, parents=[main], author=ada, committer=ada, message=b"m"))
+        assert [pack[:12] async for pack in workshop.pack(tip, [main])] == [b"PACK\0\0\0\2\0\0\0\3"]
+
+    async def without_end():
+        for _ in range(UNPLACED_BYTES_MAX // 1_000 + 1):
+            yield bytes(1_000)
+        raise AssertionError("more was taken than a workshop without a place may hold")
+
+    async def read_much(workshop):
+        workshop.count(UNPLACED_BYTES_MAX)
+        await workshop.read_commit(main)
+
+    for work in (lambda one: one.add_blob(without_end()), read_much, lambda one: one.merges.relate(main, main)):
+        async with site.workshops.open(KEY, "sha1") as workshop:
+            with pytest.raises(Overloaded, match="too many operations"):
+                await work(workshop)
     await site.pool.close()
 
 
