@@ -1207,6 +1207,14 @@ _OPERATION_COMMIT_FILES: Final = Method(
     has_request_key=True,
     has_consistency=False,
 )
+_OPERATION_CREATE_COMMIT: Final = Method(
+    path="/mesh.v1.OperationService/CreateCommit",
+    is_write=True,
+    holder=(),
+    name_field="repository",
+    has_request_key=True,
+    has_consistency=False,
+)
 _OPERATION_CREATE_BRANCH: Final = Method(
     path="/mesh.v1.OperationService/CreateBranch",
     is_write=True,
@@ -1328,6 +1336,18 @@ class OperationService:
         """
         return await self._caller.upload(
             _OPERATION_COMMIT_FILES, requests, operation_pb2.OperationResponse, timeout_ms=timeout_ms
+        )
+
+    async def create_commit(
+        self, request: operation_pb2.CreateCommitRequest, *, timeout_ms: int = CALL_MS
+    ) -> operation_pb2.OperationResponse:
+        """CommitFiles in one message of at most 8 MiB: quicker, all of it signed, and led by another node where the
+        first fails.
+
+        INVALID_ARGUMENT while nodes of the first release are in the cluster.
+        """
+        return await self._caller.unary(
+            _OPERATION_CREATE_COMMIT, request, operation_pb2.OperationResponse, timeout_ms=timeout_ms
         )
 
     async def create_branch(

@@ -6,7 +6,8 @@
     level 4   nodes agree on keeping positions of users: one that does not know of it would break what others rely on
     level 5   a round may carry several writes, each with a request key and an actor of its own; deleted repositories are kept for a while
               (`core/soft_delete.py`); a node's last writes may be in its redo log alone (`git/disk/redo_log.py`)
-    level 6   a fork's round does not list its references: each voter takes them from the parent (`core/inheritance.py`)
+    level 6   a fork's round does not list its references: each voter takes them from the parent (`core/inheritance.py`); every
+              leader knows `CreateCommit`
 
 Every stored value says in "v" the lowest level that has all it says, so one without anything new stays readable for older
 programs, byte for byte. A program reads every level up to the newest it knows, and refuses what is above.
@@ -35,6 +36,7 @@ SHARED_ROUNDS: Final = 5
 SOFT_DELETES: Final = 5
 REDO_LOG: Final = 5
 INHERITED_REFS: Final = 6
+WHOLE_COMMITS: Final = 6
 LEVEL_NEWEST: Final = INHERITED_REFS
 
 

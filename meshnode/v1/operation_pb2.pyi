@@ -161,6 +161,30 @@ class CommitFilesHeader(_message.Message):
     allow_empty: bool
     def __init__(self, repository: _Optional[str] = ..., request_key: _Optional[str] = ..., branch: _Optional[str] = ..., expected_oid: _Optional[str] = ..., start_revision: _Optional[str] = ..., author: _Optional[_Union[Person, _Mapping]] = ..., committer: _Optional[_Union[Person, _Mapping]] = ..., message: _Optional[str] = ..., allow_empty: _Optional[bool] = ...) -> None: ...
 
+class CreateCommitRequest(_message.Message):
+    __slots__ = ("repository", "request_key", "branch", "expected_oid", "start_revision", "author", "committer", "message", "allow_empty", "actions")
+    REPOSITORY_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_KEY_FIELD_NUMBER: _ClassVar[int]
+    BRANCH_FIELD_NUMBER: _ClassVar[int]
+    EXPECTED_OID_FIELD_NUMBER: _ClassVar[int]
+    START_REVISION_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
+    COMMITTER_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_EMPTY_FIELD_NUMBER: _ClassVar[int]
+    ACTIONS_FIELD_NUMBER: _ClassVar[int]
+    repository: str
+    request_key: str
+    branch: str
+    expected_oid: str
+    start_revision: str
+    author: Person
+    committer: Person
+    message: str
+    allow_empty: bool
+    actions: _containers.RepeatedCompositeFieldContainer[FileAction]
+    def __init__(self, repository: _Optional[str] = ..., request_key: _Optional[str] = ..., branch: _Optional[str] = ..., expected_oid: _Optional[str] = ..., start_revision: _Optional[str] = ..., author: _Optional[_Union[Person, _Mapping]] = ..., committer: _Optional[_Union[Person, _Mapping]] = ..., message: _Optional[str] = ..., allow_empty: _Optional[bool] = ..., actions: _Optional[_Iterable[_Union[FileAction, _Mapping]]] = ...) -> None: ...
+
 class FileAction(_message.Message):
     __slots__ = ("kind", "path", "source_path", "mode", "content", "expected_blob_oid", "recursive")
     class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):

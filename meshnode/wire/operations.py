@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Any, Final
 
 from meshnode.base.errors import InvalidRequest
@@ -15,6 +16,7 @@ from meshnode.base.ids import (
     parse_ref_name,
     parse_repository_name,
 )
+from meshnode.base.iterators import once
 from meshnode.ports import (
     ActionKind,
     CommitFiles,
@@ -31,6 +33,8 @@ from meshnode.wire.people import author_of, committer_of
 from meshnode.wire.reads import position_message, request_key_of
 
 TAGS: Final = "refs/tags/"
+ACTIONS_AT_ONCE: Final = 100
+"""Actions of one message between two turns of the event loop: a millisecond or two."""
 
 _KINDS: Final[Mapping[int, ActionKind]] = {
     operation_pb2.FileAction.KIND_CREATE: ActionKind.CREATE,
@@ -79,8 +83,10 @@ def target_of(header: Any, ref: RefName, actor: str) -> Target:
     )
 
 
-def commit_files_of(header: operation_pb2.CommitFilesHeader, now_s: int) -> CommitFiles:
-    """What the header of CommitFiles asks for. Raises InvalidRequest."""
+def commit_files_of(
+    header: operation_pb2.CommitFilesHeader | operation_pb2.CreateCommitRequest, now_s: int
+) -> CommitFiles:
+    """What is asked for beside the actions. Raises InvalidRequest."""
     return CommitFiles(
         author=author_of(header, now_s),
         committer=committer_of(header, now_s),
@@ -102,9 +108,16 @@ async def parts_of(messages: AsyncIterator[Any]) -> AsyncIterator[FilePart]:
             raise InvalidRequest("a file action is needed here", part=message.WhichOneof("part"))
         action = _action_of(message.action)
         has_content = message.action.HasField("content")
-        if action.kind in _WITH_CONTENT and not has_content:
-            raise InvalidRequest("the action needs a content, if only an empty one", kind=action.kind.value)
         yield FilePart(action=action, content=reader.content(message.action.content) if has_content else None)
+
+
+async def whole_parts_of(messages: Iterable[operation_pb2.FileAction]) -> AsyncIterator[FilePart]:
+    """File actions that have all of their contents. Raises InvalidRequest for one that does not fit."""
+    for number, message in enumerate(messages, start=1):
+        if not number % ACTIONS_AT_ONCE:
+            await asyncio.sleep(0)
+        content = once(message.content) if message.HasField("content") else None
+        yield FilePart(action=_action_of(message), content=content)
 
 
 async def mailbox_of(messages: AsyncIterator[Any]) -> AsyncIterator[FilePart]:
@@ -167,6 +180,8 @@ def _action_of(message: operation_pb2.FileAction) -> TreeAction:
         raise InvalidRequest("a source path goes with a move, and only with one", kind=kind.value)
     if message.recursive and kind is not ActionKind.DELETE:
         raise InvalidRequest("only a deletion can be recursive", kind=kind.value)
+    if kind in _WITH_CONTENT and not message.HasField("content"):
+        raise InvalidRequest("the action needs a content, if only an empty one", kind=kind.value)
     return TreeAction(
         kind=kind,
         path=message.path,

@@ -152,7 +152,11 @@ def _compare_api(bench: Bench, *, writers: int, writes: int) -> None:
     pushed.begin([bench.baseline.port])
     PushLoad([slug], writers).begin([bench.cluster.http_port(1)])
     pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
-    spent: dict[str, list[float]] = {"commit files": [], "update references": []}
+    spent: dict[str, list[float]] = {
+        "commit files in one message": [],
+        "commit files in a stream": [],
+        "update references": [],
+    }
 
     def push(_: int) -> float:
         pushed.prepare(writes)
@@ -168,7 +172,7 @@ def _compare_api(bench: Bench, *, writers: int, writes: int) -> None:
         return seconds
 
     with ApiLoad(bench.cluster.data, slug, writers) as load:
-        works = zip(spent, (load.commit_files, load.update_references), strict=True)
+        works = zip(spent, (load.create_commits, load.commit_files, load.update_references), strict=True)
         ways = {way: partial(write, way, work) for way, work in works}
         *ours, other = interleave({**ways, "http-backend": push}, rounds=bench.rounds(3))
     for series in ours:

@@ -47,6 +47,15 @@ class ApiLoad:
 
         return self._runner.run(self._flood(write, writes))
 
+    def create_commits(self, writes: int) -> float:
+        """The same with one message for each commit."""
+        requests = [[self._whole(writer) for _ in range(writes)] for writer in range(len(self.tips))]
+
+        async def write(writer: int) -> None:
+            self.tips[writer] = (await self._mesh.operation.create_commit(requests[writer].pop())).oid
+
+        return self._runner.run(self._flood(write, writes))
+
     def update_references(self, writes: int) -> float:
         """Have each writer lead a second branch from one writer's commit to the next one's; seconds a write."""
 
@@ -71,12 +80,23 @@ class ApiLoad:
         return (time.perf_counter() - began) / (writes * len(self.tips))
 
     def _upload(self, writer: int) -> list[operation_pb2.CommitFilesRequest]:
-        chance, branch = self._chance, f"refs/heads/w{writer}"
+        branch = f"refs/heads/w{writer}"
         header = operation_pb2.CommitFilesHeader(repository=self._slug, branch=branch, author=_ADA, message="Files")
-        upload = [operation_pb2.CommitFilesRequest(header=header)]
-        for _ in range(chance.randint(1, CHANGED_MAX)):
-            path = f"d{chance.randrange(DIRECTORIES)}/f{chance.randrange(FILES)}".encode()
-            kind, content = operation_pb2.FileAction.KIND_UPDATE, make_text(chance).body
-            action = operation_pb2.FileAction(kind=kind, path=path, content=content)
-            upload.append(operation_pb2.CommitFilesRequest(action=action))
-        return upload
+        actions = [operation_pb2.CommitFilesRequest(action=action) for action in self._actions()]
+        return [operation_pb2.CommitFilesRequest(header=header), *actions]
+
+    def _whole(self, writer: int) -> operation_pb2.CreateCommitRequest:
+        return operation_pb2.CreateCommitRequest(
+            repository=self._slug, branch=f"refs/heads/w{writer}", author=_ADA, message="Files", actions=self._actions()
+        )
+
+    def _actions(self) -> list[operation_pb2.FileAction]:
+        chance = self._chance
+        return [
+            operation_pb2.FileAction(
+                kind=operation_pb2.FileAction.KIND_UPDATE,
+                path=f"d{chance.randrange(DIRECTORIES)}/f{chance.randrange(FILES)}".encode(),
+                content=make_text(chance).body,
+            )
+            for _ in range(chance.randint(1, CHANGED_MAX))
+        ]

@@ -75,7 +75,8 @@ def test_a_flood_by_the_api_is_there_after_all_nodes_were_killed(own_cluster, tm
     cluster, slug = own_cluster, "flood/api"
     PushLoad([slug], WRITERS).begin([cluster.http_port(1)])
     with ApiLoad(cluster.data, slug, WRITERS) as load:
-        load.commit_files(PUSHES)
+        load.commit_files(PUSHES // 2)
+        load.create_commits(PUSHES - PUSHES // 2)
         load.update_references(WRITERS + 1)
     for node in cluster.numbers:
         cluster.kill(node)

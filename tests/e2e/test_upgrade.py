@@ -9,7 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from meshnode.base.errors import InvalidRequest
 from meshnode.core.formats import LEVEL_NEWEST
+from tests.e2e.api.caller import Api
+from tests.e2e.api.workbench import create_commit, put
 from tests.e2e.cluster import Cluster, find_base_port, git, list_refs
 from tests.e2e.waiting import wait_until
 from tests.released import shown_references, unpack_data, unpack_program
@@ -92,6 +95,10 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_pushes(released: Clus
         change(1, released)  # and back, as long as one node runs the released program
         change(1, newer)
         assert newer.json("cluster", "status")["format_version"] == 1
+        with Api(newer) as api, pytest.raises(InvalidRequest, match="until then use CommitFiles"):
+            create_commit(
+                api, ONE, put("new", b"new"), node=1
+            )  # its leader might be the one that does not know the call
         change(3, newer)
         wait_until(lambda: status() == (LEVEL_NEWEST, 0, []), what="the format level rises by itself")
         newer.stop(3)

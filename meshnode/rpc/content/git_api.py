@@ -78,6 +78,7 @@ class GitApi:
                 previews=self.previews,
                 forwarder=self.forwarder,
                 streams=self.streams,
+                membership=self.membership,
                 clock=self.clock,
             ),
         }

@@ -7,11 +7,13 @@ from contextlib import aclosing
 from typing import Any, Final
 
 from meshnode.base.errors import InvalidRequest
+from meshnode.core.formats import WHOLE_COMMITS
 from meshnode.git.build.previews import GitMergePreviews
 from meshnode.ports import (
     Clock,
     DeleteRef,
     MakeTag,
+    Membership,
     ObjectKind,
     OperationRequest,
     OperationResult,
@@ -34,7 +36,15 @@ from meshnode.wire.merges import (
     resolution_of,
     revert_of,
 )
-from meshnode.wire.operations import commit_files_of, mailbox_of, parts_of, result_message, tag_of, target_of
+from meshnode.wire.operations import (
+    commit_files_of,
+    mailbox_of,
+    parts_of,
+    result_message,
+    tag_of,
+    target_of,
+    whole_parts_of,
+)
 from meshnode.wire.people import person_of
 from meshnode.wire.refs import branch_of
 
@@ -52,6 +62,7 @@ class OperationServicer:
         previews: GitMergePreviews,
         forwarder: Forwarder,
         streams: StreamForwarder,
+        membership: Membership,
         clock: Clock,
     ) -> None:
         self._object_reads = object_reads
@@ -59,11 +70,20 @@ class OperationServicer:
         self._operations = operations
         self._forwarder = forwarder
         self._streams = streams
+        self._membership = membership
         self._clock = clock
 
     async def commit_files(self, requests: AsyncIterator[operation_pb2.CommitFilesRequest], call: Call) -> Answer:
         """One commit from a stream of file actions."""
         return await self._streams.upload(_ROUTE, await upload_of(requests), call, self._commit_files)
+
+    async def create_commit(self, request: operation_pb2.CreateCommitRequest, call: Call) -> Answer:
+        """One commit from the file actions of one message."""
+        if not call.is_forwarded and not self._membership.settings().allows(WHOLE_COMMITS):
+            raise InvalidRequest(
+                "this can be called once every node runs a newer meshnode (see `meshnode cluster status`); until then use CommitFiles"
+            )
+        return await self._forwarder.run(_ROUTE, request, call, self._create_commit)
 
     async def create_branch(self, request: operation_pb2.CreateBranchRequest, call: Call) -> Answer:
         """A new branch."""
@@ -120,6 +140,12 @@ class OperationServicer:
         target = target_of(header, branch_of(header.branch), call.actor)
         operation = commit_files_of(header, self._now_s())
         async with aclosing(parts_of(rest)) as parts:  # type: ignore[type-var]
+            return self._answer(await self._operations.run(target, operation, parts), call)
+
+    async def _create_commit(self, request: operation_pb2.CreateCommitRequest, call: Call) -> Answer:
+        target = target_of(request, branch_of(request.branch), call.actor)
+        operation = commit_files_of(request, self._now_s())
+        async with aclosing(whole_parts_of(request.actions)) as parts:  # type: ignore[type-var]
             return self._answer(await self._operations.run(target, operation, parts), call)
 
     async def _apply_patches(

@@ -22,7 +22,9 @@ from tests.e2e.api.workbench import (
     COMMITTER,
     MAIN,
     WRITTEN,
+    check_everywhere,
     commit_files,
+    create_commit,
     messages,
     operate,
     put,
@@ -235,6 +237,19 @@ def test_a_killed_coordinator_and_a_repetition_land_exactly_once(
     if isinstance(first, pb.OperationResponse):
         assert first.oid == answer.oid
     fragile.wait_quiet()
+
+
+def test_a_commit_in_one_message_outlives_its_leader(fragile: Cluster, own: Api, name: str) -> None:
+    started = create_commit(own, name, put("a", b"a"))
+    leader = int(started.position.node[1:])
+    os.kill(fragile.pid(leader), signal.SIGSTOP)  # it is handed the request, and says nothing
+    try:
+        answer = create_commit(own, name, put("b", b"b"), node=leader % 3 + 1)
+    finally:
+        fragile.kill(leader)
+    assert answer.previous_oid == started.oid
+    fragile.start(leader)
+    check_everywhere(fragile, name, MAIN, answer.oid)
 
 
 def test_a_node_killed_in_the_midst_of_an_upload_sweeps_its_workshop(fragile: Cluster, own: Api, name: str) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import subprocess
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -24,6 +25,7 @@ from tests.e2e.api.workbench import (
     chmod,
     commit_files,
     create,
+    create_commit,
     delete,
     messages,
     move,
@@ -38,10 +40,11 @@ REGULAR = pb.FILE_MODE_REGULAR
 SYMLINK = pb.FILE_MODE_SYMLINK
 
 
+@pytest.mark.parametrize("commit", [commit_files, create_commit])
 def test_a_commit_of_every_kind_of_action_is_the_commit_git_makes(
-    cluster: Cluster, api: Api, odd: str, clone: Clone
+    cluster: Cluster, api: Api, odd: str, clone: Clone, commit
 ) -> None:
-    answer = commit_files(
+    answer = commit(
         api,
         odd,
         create("docs/new.md", b"new ", b"", b"in pieces\n"),
@@ -213,6 +216,9 @@ def test_an_action_that_does_not_fit_is_refused_with_its_path(
     error = refused(api, ODDITIES, wrong)
     assert isinstance(error, kind), error
     assert words in str(error)
+    if not wrong[1]:
+        with pytest.raises(kind, match=words):
+            create_commit(api, ODDITIES, wrong)
 
 
 @pytest.mark.usefixtures("oddities")
@@ -244,6 +250,27 @@ def test_a_header_that_does_not_fit_is_refused(api: Api, header: dict[str, objec
     repository = str(given.pop("repository"))
     error = refused(api, repository, put("x", b"x"), **given)
     assert isinstance(error, kind), error
+    with pytest.raises(kind):
+        create_commit(api, repository, put("x", b"x"), **given)
+
+
+def test_a_commit_in_one_message_has_every_field_of_the_header():
+    header, whole = (
+        {(field.name, field.number, field.type, field.has_presence) for field in kind.DESCRIPTOR.fields}
+        for kind in (pb.CommitFilesHeader, pb.CreateCommitRequest)
+    )
+    assert header < whole
+
+
+def test_one_message_brings_many_files_and_a_large_one(cluster: Cluster, api: Api, odd: str) -> None:
+    large = os.urandom(5 << 20)
+    files = [put("large", large), *(put(f"more/{number}", b"%d" % number) for number in range(500))]
+    answer = create_commit(api, odd, *files)
+    check_everywhere(cluster, odd, MAIN, answer.oid)
+    path = cluster.replica_path(1, odd)
+    assert len(git("ls-tree", "--name-only", "main:more", cwd=path).stdout.split()) == 500
+    blob = hashlib.sha1(b"blob %d\0%b" % (len(large), large), usedforsecurity=False).hexdigest()
+    assert git("rev-parse", "main:large", cwd=path).stdout.strip() == blob
 
 
 @pytest.mark.usefixtures("oddities")
@@ -258,8 +285,8 @@ def test_a_repetition_takes_effect_once_through_any_node(cluster: Cluster, api: 
     first = commit_files(api, odd, put("once.txt", b"1\n"), request_key="once", node=1)
     later = commit_files(api, odd, put("twice.txt", b"2\n"))
     generation = cluster.generation(odd)
-    for node in cluster.numbers:
-        again = commit_files(api, odd, put("once.txt", b"1\n"), request_key="once", node=node)
+    for node, commit in product(cluster.numbers, (commit_files, create_commit)):
+        again = commit(api, odd, put("once.txt", b"1\n"), request_key="once", node=node)
         assert again.repetition
         assert (again.oid, again.previous_oid, again.round_id) == (first.oid, first.previous_oid, first.round_id)
     assert cluster.generation(odd) == generation

@@ -123,10 +123,13 @@ def chmod(path: str, mode: int) -> File:
     return file(Kind.KIND_CHMOD, path, mode=mode)
 
 
+def _header(given: dict[str, Any]) -> dict[str, Any]:
+    return {"branch": MAIN, "author": AUTHOR, "committer": COMMITTER, "message": "a change\n", **given}
+
+
 def messages(files: Iterable[File], **header: Any) -> Iterator[Message]:
     """A request to commit files."""
-    header = {"branch": MAIN, "author": AUTHOR, "committer": COMMITTER, "message": "a change\n", **header}
-    yield pb.CommitFilesRequest(header=pb.CommitFilesHeader(**header))
+    yield pb.CommitFilesRequest(header=pb.CommitFilesHeader(**_header(header)))
     for action, rest in files:
         yield pb.CommitFilesRequest(action=action)
         for content in rest:
@@ -142,6 +145,15 @@ def commit_files(api: Api, repository: str, *files: File, node: int = 0, **heade
         node=node,
     )
     return answer
+
+
+def create_commit(api: Api, repository: str, *files: File, node: int = 0, **header: Any) -> pb.OperationResponse:
+    """The same in one message."""
+    request = pb.CreateCommitRequest(repository=repository, actions=[action for action, _ in files], **_header(header))
+    for action, (_, rest) in zip(request.actions, files, strict=True):
+        if rest:
+            action.content += b"".join(rest)
+    return operate(api, "CreateCommit", request, node=node)
 
 
 def refused(api: Api, repository: str, *files: File, **header: Any) -> MeshError:
