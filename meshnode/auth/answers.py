@@ -75,7 +75,9 @@ class Trust:
             request = self.signer.common_token(audience=self.audience, audiences=audiences, method=method, body=first)
         else:
             half = self._offer() if is_read and self.has_sessions else None
-            request = self.signer.request_token(audience=self.audience, method=method, first_body=first, half=half)
+            request = self.signer.request_token(
+                audience=self.audience, method=method, first_body=first, half=half, may_share=not is_read
+            )
         return request, grpc.aio.Metadata(*metadata, (AUTHORIZATION, BEARER + request.token))
 
     def _offer(self) -> Half | None:

@@ -9,6 +9,10 @@
       detail  digest of the status message          trailing  [name, digest of value] of signed metadata
       session  this node's half of the session that the request asked for (`auth/sessions.py`)
 
+    the same for several OKs to one caller, whose requests said that they may share a token
+      typ     "responses"                           iss, aud, iat as above
+      answers for each, the digest of six lines: irt, first, last, count, request_last, request_count
+
 For a unary call first = last = the body. Rule: both ends agree on how many messages went each way and on those at
 the ends, so a stream that was cut, spliced or answered halfway cannot pass for a complete one; what lies between
 the ends is TLS's to protect (a running hash would cost a quarter of the throughput). An OK answer must have seen
@@ -31,6 +35,7 @@ from meshnode.ports import Clock
 RESPONSE_METADATA: Final = "mesh-response-token"
 
 RESPONSE_TYPE: Final = "response"
+SHARED_TYPE: Final = "responses"
 
 
 class MessageTrace:
@@ -135,6 +140,21 @@ class ResponseSigner:
             claims["session"] = half
         return self._encoder.encode(claims)
 
+    def shared_token(self, audience: str, answers: Sequence[str]) -> str:
+        """Sign several OKs to one caller, each given as its `answer_digest`."""
+        now_s = self._clock.wall_ms() / 1000
+        return self._encoder.encode(
+            {"typ": SHARED_TYPE, "iss": self.issuer, "aud": audience, "iat": now_s, "answers": answers}
+        )
+
+
+def answer_digest(in_reply_to: str, request: MessageTrace, response: MessageTrace) -> str:
+    """What stands for an OK in a shared token; a line for a message that is not there is empty."""
+    first = _digest_or_none(response.first) or ""
+    last = first if response.last is response.first else _digest_or_none(response.last) or ""
+    request_last = request.known_last_digest or _digest_or_none(request.last) or ""
+    return digest(f"{in_reply_to}\n{first}\n{last}\n{response.count}\n{request_last}\n{request.count}".encode())
+
 
 def verify_response(
     token: str,
@@ -166,6 +186,9 @@ def verify_response(
             "response is not signed by the node that was asked", issuer=printable(issuer), expected=expected_issuer
         )
     parsed.verify(known.key)
+    if parsed.text("typ") == SHARED_TYPE and status == "OK":
+        _check_shared(parsed, audience, answer_digest(in_reply_to, request, response))
+        return ResponseClaims(issuer=issuer, status=status, count=response.count, request_count=request.count)
     for claim, expected in (
         ("typ", RESPONSE_TYPE),
         ("aud", audience),
@@ -186,6 +209,12 @@ def verify_response(
     _check_words(parsed, detail, trailing or {})
     half = parsed.optional_text("session") or ""
     return ResponseClaims(issuer=issuer, status=status, count=count, request_count=request_count, half=half)
+
+
+def _check_shared(parsed: Unverified, audience: str, answer: str) -> None:
+    answers = parsed.claims.get("answers")
+    if parsed.text("aud") != audience or not isinstance(answers, list) or answer not in answers:
+        raise Unauthenticated("response is not among those that were signed")
 
 
 def _check_request(parsed: Unverified, request: MessageTrace, seen: int, *, is_ok: bool) -> None:

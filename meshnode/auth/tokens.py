@@ -6,6 +6,7 @@
       body  SHA-256 of the only or first request message, base64url
       iat exp (30 s at most), nbf if it is there     jti   22 characters, never the same twice
       session  an application's half of a session, where it wants one for its reads (`auth/sessions.py`)
+      shares   true: the OK of a write may share its token with others to this caller
 
 Rule: nodes name method and body always; applications may leave them out where the settings say so (grpcurl). A
 token of a mutating call is good once; a node's, once at each node that it names. The answer's token is in `auth/responses.py`.
@@ -112,6 +113,8 @@ class VerifiedRequest:
     """This node's half of the session that the request asked for; "" where it asked for none."""
     audiences: tuple[str, ...] = ()
     """Whom the token is for: node ids, or the cluster's id; none where the request was sealed."""
+    may_share: bool = False
+    """Whether the caller takes a token that stands for several OKs."""
 
     def is_good_elsewhere(self, own: str) -> bool:
         """Whether another node might take it too, against the signer's will: a node names several only where it calls them all."""
@@ -161,12 +164,18 @@ class TokenSigner:
         self._encoder = JwtEncoder(key)
 
     def request_token(
-        self, *, audience: str | Sequence[str], method: str, first_body: bytes | None, half: Half | None = None
+        self,
+        *,
+        audience: str | Sequence[str],
+        method: str,
+        first_body: bytes | None,
+        half: Half | None = None,
+        may_share: bool = False,
     ) -> SignedRequest:
         """Sign a request; takes 250 to 700 microseconds.
 
         `method` is the full method with its leading "/", "" to leave it out; `first_body` None leaves the
-        digest out. Only applications may leave something out. `half` asks for a session.
+        digest out. Only applications may leave something out. `half` asks for a session, `may_share` as of `VerifiedRequest`.
         """
         now_ms = self._clock.wall_ms()
         jti = urlsafe_b64encode(token_bytes(16))[:22].decode("ascii")
@@ -184,6 +193,8 @@ class TokenSigner:
             claims["body"] = body_digest
         if half is not None:
             claims["session"] = half.public
+        if may_share:
+            claims["shares"] = True
         return SignedRequest(self._encoder.encode(claims), jti, half=half, body_digest=body_digest)
 
     def common_token(self, *, audience: str, audiences: Sequence[str], method: str, body: bytes) -> SignedRequest:
@@ -254,7 +265,12 @@ class RequestVerifier:
         if self._audiences.isdisjoint(audiences):
             raise Unauthenticated("token is for another audience", audience=printable(audiences[0]))
         verified = VerifiedRequest(
-            known.caller, self._jti(token), token.optional_text("body"), known.key.key_id, audiences=audiences
+            known.caller,
+            self._jti(token),
+            token.optional_text("body"),
+            known.key.key_id,
+            audiences=audiences,
+            may_share=token.claims.get("shares") is True,
         )
         self._check_subject(token, verified, method)
         if body is not None:

@@ -14,13 +14,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
+from dataclasses import field
 from typing import Any, Final, Protocol, TypeVar
 
 import grpc
 from google.protobuf.message import Message
 
 from meshnode.auth.registry import CallerKind
-from meshnode.auth.responses import RESPONSE_METADATA, MessageTrace, ResponseSigner
+from meshnode.auth.responses import RESPONSE_METADATA, MessageTrace, ResponseSigner, answer_digest
 from meshnode.auth.tokens import AUTHORIZATION, UnknownKey, VerifiedRequest
 from meshnode.base.errors import (
     DeadlineExceeded,
@@ -37,8 +38,9 @@ from meshnode.rpc.pipeline.call import Call, Handler, actor_and_forwarding, peer
 from meshnode.rpc.pipeline.call_audit import AuditedCall, CallAudit, note_refused
 from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone, Context
 from meshnode.rpc.pipeline.key_search import KeySearch
-from meshnode.rpc.pipeline.method import Kind, Method
+from meshnode.rpc.pipeline.method import CallerRole, Kind, Method
 from meshnode.rpc.pipeline.observer import Observer, Served
+from meshnode.rpc.pipeline.shared_signatures import SharedSignatures
 from meshnode.rpc.pipeline.spent_tokens import SpentTokens
 from meshnode.telemetry.access import RequestNotes, taking_notes
 from meshnode.telemetry.logs import bind
@@ -83,6 +85,7 @@ class Pipeline:
     is_open_introspection: bool
     on_node: Callable[[NodeId], None]
     """Hears which node called, whatever it wants."""
+    signatures: SharedSignatures = field(default_factory=SharedSignatures)
 
     def unary(self, method: Method, run: Handler) -> Unary:
         """The handler of a unary method, from bytes to bytes."""
@@ -302,12 +305,21 @@ class _Exchange:
             self.messages.response = MessageTrace()
         trailing = list(status.trailing)
         if self._verified is not None:
-            trailing.append((RESPONSE_METADATA, self._sign(self._verified, status)))
+            shared = await self._share(self._verified) if status is OK else None
+            trailing.append((RESPONSE_METADATA, shared or self._sign(self._verified, status)))
         if status is OK:
             self._context.set_trailing_metadata(tuple(trailing))
         else:
             await self.messages.take_first()
             await self._context.abort(status.code, status.detail, tuple(trailing))
+
+    async def _share(self, verified: VerifiedRequest) -> str | None:
+        """One token for this OK and others; None where it is to have its own. What nodes alone ask comes in batches already."""
+        pipeline, method = self._pipeline, self._method
+        if not verified.may_share or method.kind is not Kind.MUTATOR or method.role is CallerRole.NODE:
+            return None
+        answer = answer_digest(verified.jti, self.messages.request, self.messages.response)
+        return await pipeline.signatures.token(pipeline.signer, verified.caller.issuer, answer)
 
     def _sign(self, verified: VerifiedRequest, status: Status) -> str:
         request, response = self.messages.request, self.messages.response

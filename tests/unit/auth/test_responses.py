@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshnode.auth.jwt import parse_token
-from meshnode.auth.responses import MessageTrace, ResponseClaims, verify_response
+from meshnode.auth.responses import MessageTrace, ResponseClaims, answer_digest, verify_response
 from meshnode.base.errors import Unauthenticated
 from tests.unit.auth.forge import forge
 from tests.unit.auth.parties import StillClock, key, registry, response_signer
@@ -85,6 +85,43 @@ def test_answer_of_another_node_is_refused() -> None:
 def test_answer_to_something_else_is_refused(changes: dict[str, Any]) -> None:
     with pytest.raises(Unauthenticated, match="something else"):
         check(sign(**changes))
+
+
+def shared(signer="n2"):
+    answers = [answer_digest(jti, trace(b"question"), trace(b"answer")) for jti in ("i", "j")]
+    answers.append(answer_digest("k", trace(b"other question"), trace(b"other")))
+    return response_signer(signer, StillClock()).shared_token(CALLER, answers)
+
+
+def test_each_of_the_answers_under_a_shared_token_is_believed():
+    assert check(shared()) == check(shared(), jti="i") == check(sign())
+    check(shared(), jti="k", request=trace(b"other question"), response=trace(b"other"))
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"jti": "k"},
+        {"jti": "unknown"},
+        {"audience": "node:n3"},
+        {"status": "NOT_FOUND"},
+        {"response": trace(b"other")},
+        {"response": trace(b"answer", b"answer")},
+        {"request": trace(b"other question")},
+        {"request": trace(b"more", b"question")},
+    ],
+)
+def test_a_shared_token_vouches_for_no_neighbours_answer_and_no_refusal(changes):
+    with pytest.raises(Unauthenticated):
+        check(shared(), **changes)
+
+
+def test_a_shared_token_of_another_node_or_without_a_list_is_refused():
+    with pytest.raises(Unauthenticated, match="not signed by the node that was asked"):
+        check(shared("n1"))
+    text = answer_digest("j", trace(b"question"), trace(b"answer"))
+    with pytest.raises(Unauthenticated, match="not among"):
+        check(forge({"iss": "node:n2", "typ": "responses", "aud": CALLER, "answers": text}, key("n2")))
 
 
 def test_request_token_does_not_pass_for_an_answer() -> None:
