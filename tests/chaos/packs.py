@@ -21,9 +21,10 @@ from tests.e2e.raw import ZERO, pkt
 _COMMIT: Final = 1
 _TREE: Final = 2
 _BLOB: Final = 3
+_TAG: Final = 4
 _REF_DELTA: Final = 7
 _INSERT_BYTES_MAX: Final = 127
-_KINDS: Final = {_COMMIT: b"commit", _TREE: b"tree", _BLOB: b"blob"}
+_KINDS: Final = {_COMMIT: b"commit", _TREE: b"tree", _BLOB: b"blob", _TAG: b"tag"}
 _CAPABILITIES: Final = "report-status side-band-64k delete-refs push-options object-format=sha1"
 
 
@@ -116,6 +117,13 @@ def make_commit(parent: str | None, message: str, tree: GitObject = EMPTY_TREE) 
     who = "Chaos <chaos@example.com> 1700000000 +0000"
     lines += [f"author {who}", f"committer {who}", "", message, ""]
     return GitObject(_COMMIT, "\n".join(lines).encode())
+
+
+def make_tag(target: GitObject, name: str, *, said: int = 0) -> GitObject:
+    """An annotated tag; `said` is the kind that it claims for its target, where that is to be another."""
+    kind = _KINDS[said or target.kind].decode()
+    who = "Chaos <chaos@example.com> 1700000000 +0000"
+    return GitObject(_TAG, f"object {target.oid}\ntype {kind}\ntag {name}\ntagger {who}\n\n{name}\n".encode())
 
 
 def make_pack(objects: Sequence[GitObject | Delta]) -> bytes:

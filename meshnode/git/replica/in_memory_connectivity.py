@@ -4,7 +4,7 @@
                                 -> trees of the pack -> entries: in the pack too, or in a tree of such a parent
 
 The trees of the parents are read level by level, each beside the new tree in its place, so little more is read than what
-changed. Whatever an entry of theirs names is reachable; an entry that is as it was there is not even taken apart.
+changed. Each link must lead to the kind of object that it claims. Whatever an entry of theirs names is reachable; an entry that is as it was there is not even taken apart.
 The answer is yes or "ask git", never no: a file that came back from
 long ago, or was moved far, is found by git's walk alone.
 
@@ -40,7 +40,7 @@ ANCESTORS_MAX: Final = 500
 """Most commits that are read below likely references, 2 ms where they are in memory. An amended commit's parent is the first."""
 
 _COMMIT: Final = re.compile(rb"tree ([0-9a-f]+)\n((?:parent [0-9a-f]+\n)*)")
-_TAG: Final = re.compile(rb"object ([0-9a-f]+)\n")
+_TAG: Final = re.compile(rb"object ([0-9a-f]+)\ntype ([a-z]+)\n")
 _TREE: Final = b"40000"
 _GITLINK: Final = b"160000"
 
@@ -154,8 +154,8 @@ class _Links:
     brought: Brought
     is_thorough: bool
     """Whether entries that have not changed are looked at too: few packs bring a tree that the parents have in its place."""
-    parents: dict[ObjectId, None] = field(default_factory=dict)
-    """What the pack stands on: commits, but for what tags name."""
+    parents: dict[ObjectId, str] = field(default_factory=dict)
+    """What the pack stands on, and which kind each is said to be: commits, but for what tags name; "" for a tip."""
     _roots: list[ObjectId] = field(default_factory=list)
     """Trees of the pack's commits, whether the pack brings them or not."""
     _reached: set[tuple[bool, bytes]] = field(default_factory=set)
@@ -165,27 +165,29 @@ class _Links:
     _seen: set[ObjectId] = field(default_factory=set)
 
     def follow(self, tips: Iterable[ObjectId]) -> bool:
-        """Go from the tips to the first objects that the pack does not bring; False where one cannot be read."""
-        waiting = list(tips)
+        """Go from the tips to the first objects that the pack does not bring; False where one is not what it is said to be."""
+        waiting = [(tip, "") for tip in tips]
         while waiting:
-            oid = waiting.pop()
+            oid, said = waiting.pop()
+            kind = self.brought.kinds.get(oid)
+            if kind is None:
+                self.parents[oid] = self.parents.get(oid) or said
+            if said and said != (kind or self.parents[oid]):
+                return False
             if oid in self._seen:
                 continue
             self._seen.add(oid)
-            kind = self.brought.kinds.get(oid)
-            if kind is None:
-                self.parents[oid] = None
-            elif kind == "commit":
+            if kind == "commit":
                 found = _COMMIT.match(self.brought.contents[oid])
                 if found is None:
                     return False
                 self._roots.append(ObjectId(found[1].decode()))
-                waiting += _parents_in(found)
+                waiting += [(parent, "commit") for parent in _parents_in(found)]
             elif kind == "tag":
                 found = _TAG.match(self.brought.contents[oid])
                 if found is None:
                     return False
-                waiting.append(ObjectId(found[1].decode()))
+                waiting.append((ObjectId(found[1].decode()), found[2].decode()))
             elif kind == "tree":
                 self._roots.append(oid)
         return True
@@ -198,9 +200,11 @@ class _Links:
 
     async def meet(self, read: Read) -> bool:
         """Go down the new trees beside the parents' until all is found; False where something is not."""
-        if not self._roots:
+        if not self._roots and not any(self.parents.values()):
             return True
         beside = await self._parent_trees(read)
+        if beside is None:
+            return False
         self._reached |= {(True, bytes.fromhex(oid)) for oid in beside}
         level: _Level = {}
         for root in self._roots:
@@ -263,9 +267,12 @@ class _Links:
         content = self.brought.contents.get(oid)
         return content is not None and is_plain_file(name, content)
 
-    async def _parent_trees(self, read: Read) -> list[ObjectId]:
-        """Trees of the commits among the parents; a tag or a blob that a reference names has none here."""
+    async def _parent_trees(self, read: Read) -> list[ObjectId] | None:
+        """Trees of the commits among the parents; None where one of these is not what it is said to be."""
         parents = await read(list(self.parents), LEVEL_BYTES_MAX)
+        for raw, said in zip(parents, self.parents.values(), strict=True):
+            if said and (raw is None or raw.info.kind.value != said):
+                return None
         commits = [raw.data for raw in parents if raw is not None and raw.info.kind is ObjectKind.COMMIT]
         trees = [ObjectId(found[1].decode()) for found in map(_COMMIT.match, commits) if found]
         return [oid for oid in trees if len(oid) == 2 * self.brought.hash_bytes]

@@ -277,3 +277,11 @@ async def test_a_file_that_came_as_a_delta_stays_in_memory_for_its_next_edit(rep
     assert recall(edited.oid) is None
     replica.stores.packs.note_written(KEY, [push])
     assert (recall(edited.oid).data, recall(added.oid)) == (edited.body, None)
+
+
+async def test_a_parent_that_is_no_commit_is_left_to_git(replica: Replica) -> None:
+    file, tree = make_file(b"new"), make_tree({})
+    for wrong in (file, tree):
+        assert await replica.read(make_commit(wrong.oid, "brought", tree), *{tree, wrong}) is None
+    await replica.write(WriteKind.UPDATE, {RefName("refs/tags/file"): ObjectId(file.oid)}, [file])
+    assert await replica.read(make_commit(file.oid, "named", tree), tree) is None
