@@ -156,6 +156,7 @@ def _compare_api(bench: Bench, *, writers: int, writes: int) -> None:
         "commit files in one message": [],
         "commit files in a stream": [],
         "update references": [],
+        "annotated tags": [],
     }
 
     def push(_: int) -> float:
@@ -172,7 +173,9 @@ def _compare_api(bench: Bench, *, writers: int, writes: int) -> None:
         return seconds
 
     with ApiLoad(bench.cluster.data, slug, writers) as load:
-        works = zip(spent, (load.create_commits, load.commit_files, load.update_references), strict=True)
+        works = zip(
+            spent, (load.create_commits, load.commit_files, load.update_references, load.create_tags), strict=True
+        )
         ways = {way: partial(write, way, work) for way, work in works}
         *ours, other = interleave({**ways, "http-backend": push}, rounds=bench.rounds(3))
     for series in ours:

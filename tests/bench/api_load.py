@@ -66,6 +66,18 @@ class ApiLoad:
 
         return self._runner.run(self._flood(write, writes))
 
+    def create_tags(self, writes: int) -> float:
+        """Have each writer tag its last commit so many times, with a message; seconds a write."""
+
+        async def write(writer: int) -> None:
+            tag = f"refs/tags/w{writer}/{next(self._turns[writer])}"
+            request = operation_pb2.CreateTagRequest(
+                repository=self._slug, tag=tag, revision=self.tips[writer], tagger=_ADA, message="Built"
+            )
+            await self._mesh.operation.create_tag(request)
+
+        return self._runner.run(self._flood(write, writes))
+
     async def _connect(self) -> None:
         nodes, key = read_cluster_file(self._data / "cluster.json"), load_private_key(self._data / "operator.pem")
         self._mesh = await MeshClient(nodes, key=key, application="operator", is_routing=True).__aenter__()

@@ -8,7 +8,7 @@ from tests.bench.api_load import ApiLoad
 from tests.bench.push_load import PushLoad
 from tests.e2e.cluster import git, list_refs, running_cluster
 
-WRITERS, PUSHES = 6, 15
+WRITERS, PUSHES, TAGS = 6, 15, 5
 
 
 @pytest.fixture(scope="module")
@@ -78,10 +78,21 @@ def test_a_flood_by_the_api_is_there_after_all_nodes_were_killed(own_cluster, tm
         load.commit_files(PUSHES // 2)
         load.create_commits(PUSHES - PUSHES // 2)
         load.update_references(WRITERS + 1)
+        before = cluster.generation(slug)
+        load.create_tags(TAGS)
+    assert cluster.generation(slug) < before + WRITERS * TAGS, "tags share rounds"
+
+    def check_tags() -> None:
+        for node in cluster.numbers:
+            lines = git("ls-remote", "--tags", cluster.url(node, slug)).stdout.splitlines()
+            assert sorted(line.split()[0] for line in lines if line.endswith("^{}")) == sorted(load.tips * TAGS)
+
+    check_tags()
     for node in cluster.numbers:
         cluster.kill(node)
     for node in cluster.numbers:
         cluster.start(node)
+    check_tags()
     for node in cluster.numbers:
         clone = tmp_path / str(node)
         git("clone", "--quiet", "--bare", cluster.url(node, slug), str(clone))

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import ObjectId
-from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tree, split_tree
+from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tag, is_plain_tree, split_tree
 from meshnode.git.replica.pack_limits import largest_claim
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, SmallPack, format_entry
 from meshnode.git.replica.pack_writer import write_pack
@@ -58,6 +58,7 @@ def _check(data: bytes) -> None:
         kind, content = one.kind, one.content
         assert oid == sha1(b"%s %d\0" % (kind.encode(), len(content)) + content).hexdigest()
         is_plain_commit(content, 20)
+        is_plain_tag(content, 20)
         is_plain_tree(split_tree(content, 20), 20)
     whole = write_pack({oid: one.entry for oid, one in pack.objects.items()}, "sha1")
     again = SmallPack.parse(whole.data, "sha1")

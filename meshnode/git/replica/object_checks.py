@@ -1,9 +1,9 @@
-"""Says of commits and trees that they are plain: git's own checks of what a push brings would find nothing in them.
+"""Says of commits, tags and trees that they are plain: git's own checks of what a push brings would find nothing in them.
 
 The answer is yes or "ask git", never no. So each rule here is narrower than git's: of names that some file system takes for
 `.git` or for a file that git itself reads, only the usual spelling passes.
 
-Source: git's fsck.c (`fsck_commit`, `fsck_tree`), git-fsck(1) for what each finding means.
+Source: git's fsck.c (`fsck_commit`, `fsck_tag`, `fsck_tree`), git-fsck(1) for what each finding means.
 """
 
 from __future__ import annotations
@@ -25,6 +25,11 @@ _COMMIT: Final = {
     size: re.compile(
         rb"tree [0-9a-f]{%d}\n(?:parent [0-9a-f]{%d}\n)*author %scommitter %s" % (size, size, _PERSON, _PERSON)
     )
+    for size in (40, 64)
+}
+_TAG_NAME: Final = rb"\w[\w+-]*(?:(?!\.lock)[./]\w[\w+-]*)*"
+_TAG: Final = {
+    size: re.compile(rb"object [0-9a-f]{%d}\ntype commit\ntag %s\ntagger %s\n" % (size, _TAG_NAME, _PERSON))
     for size in (40, 64)
 }
 _UNPRINTABLE: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
@@ -53,7 +58,16 @@ _FILES: Final = {b"100644", b"100755"}
 def is_plain_commit(content: bytes, hash_bytes: int) -> bool:
     """Whether a commit is as git writes it, with text for a message."""
     head = _COMMIT[2 * hash_bytes].match(content)
-    if head is None or b"\n\n" not in content[head.end() - 1 :] or _UNPRINTABLE.search(content):
+    return head is not None and b"\n\n" in content[head.end() - 1 :] and _is_text(content)
+
+
+def is_plain_tag(content: bytes, hash_bytes: int) -> bool:
+    """Whether a tag is of a commit and as git writes it, with a usual name and text for a message."""
+    return _TAG[2 * hash_bytes].match(content) is not None and _is_text(content)
+
+
+def _is_text(content: bytes) -> bool:
+    if _UNPRINTABLE.search(content):
         return False
     try:
         content.decode()

@@ -21,7 +21,7 @@ from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.foreign_bases import ForeignBases
 from meshnode.git.replica.in_memory_connectivity import Brought, find_footing_of
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tree, split_tree
+from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tag, is_plain_tree, split_tree
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, SmallPack, WholeObject
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import CatchUp, ObjectInfo, ObjectKind, Objects, RawObject
@@ -250,7 +250,7 @@ def _check(objects: Mapping[ObjectId, WholeObject], hash_bytes: int) -> Brought 
             entries = trees[oid] = split_tree(content, hash_bytes)
             if not is_plain_tree(entries, hash_bytes):
                 return None
-        elif kind != "blob" and not (kind == "commit" and is_plain_commit(content, hash_bytes)):
+        elif kind != "blob" and not (is_plain_commit if kind == "commit" else is_plain_tag)(content, hash_bytes):
             return None
     return Brought(kinds, contents, trees, hash_bytes, is_checked=False)
 

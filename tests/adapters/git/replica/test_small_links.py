@@ -35,7 +35,7 @@ class Draw:
     def __init__(self, chance: Random) -> None:
         self._chance = chance
         self.objects: list[GitObject] = []
-        self._make(chance.choice([COMMIT, COMMIT, COMMIT, TAG, TREE]), 0)
+        self._make(chance.choice([COMMIT, COMMIT, TAG, TAG, TREE]), 0)
 
     def _link(self, kind: int, depth: int) -> GitObject:
         chance = self._chance
@@ -83,4 +83,4 @@ async def test_git_takes_whatever_got_in_without_it(replica: Replica, tmp_path) 
             git("index-pack", "--strict", "--stdin", path=judge, stdin=pack)
             for file in judge.glob("objects/pack/*"):
                 file.unlink()
-    assert min(taken[kind] for kind in (COMMIT, TREE)) > 20, taken
+    assert min(taken[kind] for kind in (COMMIT, TREE, TAG)) > 20, taken

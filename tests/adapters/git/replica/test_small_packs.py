@@ -14,7 +14,7 @@ import pytest
 
 from meshnode.base.errors import Corrupt, InvalidRequest
 from meshnode.base.ids import ObjectId
-from meshnode.git.replica.object_checks import is_plain_commit, is_plain_file, is_plain_tree, split_tree
+from meshnode.git.replica.object_checks import is_plain_commit, is_plain_file, is_plain_tag, is_plain_tree, split_tree
 from meshnode.git.replica.pack_parser import (
     CONTENT_BYTES_MAX,
     DELTA_BYTES_MAX,
@@ -32,6 +32,7 @@ WHO = b"A <a@example.com> 1700000000 +0000"
 OID = b"a" * 40
 TREE = b"tree " + OID + b"\n"
 COMMIT = TREE + b"parent " + OID + b"\nauthor " + WHO + b"\ncommitter " + WHO + b"\n\nWords.\n"
+TAG = b"object " + OID + b"\ntype commit\ntag builds/v1.0-rc+1\ntagger " + WHO + b"\n\nWords.\n"
 FILE = b"\1" * 20
 
 
@@ -126,6 +127,7 @@ def test_what_would_take_for_ever_is_left_to_git_at_once() -> None:
     assert SmallPack.parse(signed(start + header + bytes(20) + steps), "sha1") is None, "a delta of very many steps"
     assert not is_plain(b"100644 " * 150_000, 20)
     assert not is_plain_commit(TREE + b"author " + b"a" * 1_000_000, 20)
+    assert not is_plain_tag(TAG.partition(b"builds")[0] + b"aa." * 300_000, 20)
 
 
 def test_a_long_chain_of_deltas_ends() -> None:
@@ -168,6 +170,20 @@ def test_odd_names_are_left_to_git(names: list[bytes]) -> None:
     assert not is_plain(b"".join(entry(b"100644", name) for name in names), 20)
 
 
+def test_plain_tags() -> None:
+    assert is_plain_tag(TAG, 20)
+    assert not is_plain_tag(TAG, 32)
+    changes = [
+        (b"commit", b"tree"),
+        (b"v1.0", b"v1..0"),
+        (b"builds", b"a.lock"),
+        (b"\n\n", b"\nmore x\n\n"),
+        (b"W", b"\0"),
+    ]
+    for old, new in changes:
+        assert not is_plain_tag(TAG.replace(old, new), 20), new
+
+
 def test_plain_trees() -> None:
     names = [b".gitattributes", b".github", b".gitignore", b"A b", b"a.c", b"a0", "\u00fc".encode()]
     assert is_plain(b"".join(entry(b"100644", name) for name in names), 20)
@@ -188,7 +204,8 @@ def test_git_finds_nothing_in_what_is_plain(tmp_path: Path) -> None:
     """Seeded changes of good objects; git's strictest look at all that passed ours, in one go."""
     git("init", "-q", "--bare", git_dir=tmp_path)
     chance = Random(7)
-    trees = [entry(b"100644", b".gitignore") + entry(b"40000", b"d") + entry(b"100755", b"e"), COMMIT]
+    goods = [entry(b"100644", b".gitignore") + entry(b"40000", b"d") + entry(b"100755", b"e"), COMMIT, TAG]
+    checks = {"tree": is_plain, "commit": is_plain_commit, "tag": is_plain_tag}
     words = [
         b".git",
         b"/",
@@ -206,15 +223,15 @@ def test_git_finds_nothing_in_what_is_plain(tmp_path: Path) -> None:
     ]
     plain: dict[ObjectId, bytes] = {}
     looked_at = 0
-    for _ in range(6_000):
-        kind = chance.choice(["tree", "commit"])
-        content = bytearray(trees[kind == "commit"])
+    for _ in range(9_000):
+        kind, good = chance.choice([*zip(checks, goods, strict=True)])
+        content = bytearray(good)
         for _ in range(chance.randint(1, 3)):
             at = chance.randrange(len(content))
             length = chance.choice([0, 0, 1, 7, 28])
             content[at : at + length] = chance.choice([b"", *words, bytes([chance.randrange(256)])])
         looked_at += 1
-        if (is_plain_commit if kind == "commit" else is_plain)(bytes(content), 20):
+        if checks[kind](bytes(content), 20):
             plain[object_id("sha1", kind, bytes(content))] = format_entry(kind, bytes(content))
     assert looked_at / 50 < len(plain) < looked_at * 0.8
     whole = write_pack(plain, "sha1")
