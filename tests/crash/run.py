@@ -4,6 +4,7 @@
     python -m tests.crash.run push --list              the points of a scenario
     python -m tests.crash.run push --point 17 --mode torn --keep DIR     one death; the directory stays in DIR
     python -m tests.crash.run push --planted locks-that-stay             is a bug caught?
+    python -m tests.crash.run $(seq -f drawn-%g 100) --some 14          stories that seeds draw, some deaths of each
 
 The power is cut in scenarios that go by the redo log: `--mode synced`, `names` or `mixed`.
 
@@ -18,6 +19,7 @@ import asyncio
 import ctypes
 import gc
 import os
+import re
 import shutil
 import signal
 import sys
@@ -31,12 +33,14 @@ from math import inf
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from pathlib import Path
+from random import Random
 from typing import Any, Final
 
 from meshnode.git.disk import durable
 from meshnode.git.replica.description import describe_disk
 from meshnode.git.replica.stores import Step
 from tests.contract.replica_fixtures import Source, make_source
+from tests.crash.drawn import Drawn
 from tests.crash.ledger import Fact, Ledger
 from tests.crash.ordering import check_order
 from tests.crash.planted import PLANTED, PLANTED_IN_START, plant
@@ -227,10 +231,19 @@ def spread(deaths: list[tuple[int, str]]) -> list[tuple[int, str]]:
     return [death for first in (0, 4, 2, 6, 1, 5, 3, 7) for death in deaths[first::8]]
 
 
+def scenario_of(name: str) -> Scenario:
+    """The scenario of a name on the command line."""
+    if drawn := re.fullmatch(r"drawn-(\d+)", name):
+        return Drawn(int(drawn[1]))
+    if name not in SCENARIOS:
+        sys.exit(f"no such scenario: {name}; there are drawn-SEED, {', '.join(SCENARIOS)}")
+    return SCENARIOS[name]()
+
+
 def run_scenario(name: str, work: Path, options: argparse.Namespace) -> Outcome:
     """Die everywhere in one scenario."""
     began = time.monotonic()
-    stage = Stage(SCENARIOS[name](), work, options.planted)
+    stage = Stage(scenario_of(name), work, options.planted)
     stage.set_up()
     found = stage.survey()
     outcome = Outcome(name, points=len(found.changes))
@@ -241,6 +254,8 @@ def run_scenario(name: str, work: Path, options: argparse.Namespace) -> Outcome:
     deaths = list(plan_deaths(found.changes, is_behind_each=options.all_modes))
     if stage.scenario.is_logged or not options.planted:  # a planted bug is known by what a kill shows of it
         deaths = [*plan_cuts(found.changes)][::-1] + deaths
+    if options.some:
+        deaths = Random(name).sample(deaths, min(options.some, len(deaths)))
     if options.point:
         deaths = [(options.point, options.mode)]
     if options.list:
@@ -264,7 +279,8 @@ def run_scenario(name: str, work: Path, options: argparse.Namespace) -> Outcome:
 def main(arguments: Sequence[str] | None = None) -> int:
     """The command."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("scenario", nargs="*", choices=[*SCENARIOS, []], help="all by default")
+    parser.add_argument("scenario", nargs="*", help="all but drawn ones by default")
+    parser.add_argument("--some", type=int, default=0, help="die at so many of the points only")
     parser.add_argument("--list", action="store_true", help="print the points and end")
     parser.add_argument("--survey", action="store_true", help="check completeness and order of syncs, kill nobody")
     parser.add_argument("--point", type=int, default=0, help="die at this change only")

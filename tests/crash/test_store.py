@@ -49,6 +49,11 @@ def test_whatever_change_a_node_dies_at_it_starts_again_with_all_it_promised(nam
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+def test_so_it_does_in_stories_that_are_drawn() -> None:
+    done = run("drawn-1", "drawn-2", "drawn-3", "--some", "10")
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 @pytest.mark.parametrize("name", [*PLANTED, *PLANTED_IN_START])
 def test_a_planted_bug_is_caught(name: str) -> None:
     scenario, complaint = CAUGHT[name]
