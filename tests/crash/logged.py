@@ -9,6 +9,7 @@ from meshnode.git.replica.pack_parser import SmallPack
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packed_edits import EDITS_MIN
 from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes
+from tests.crash.drawn import Story
 from tests.crash.ledger import Dropped
 from tests.crash.scenario import Scenario
 from tests.crash.site import Shipment, Site
@@ -199,6 +200,19 @@ class LoggedCombine(LoggedDeferred):
         assert (await site.stores.upkeep.combine(KEY, await site.stores.upkeep.packs(KEY))).removed
         site.tell(Dropped(aborted))
         await site.stores.store.discard(KEY, aborted.round_id)
+
+
+class LoggedFirstCombine(Scenario):
+    """All packs are combined of a replica whose very directory only the log has durably."""
+
+    is_logged = True
+
+    async def act(self, site: Site) -> None:
+        story = Story(0)
+        for _ in range(2):
+            await site.publish(story.writes, await story.vote(site, is_plain=True))
+            story.note_published()
+        assert (await site.stores.upkeep.combine(KEY, await site.stores.upkeep.packs(KEY))).removed == 2
 
 
 class LoggedPacking(Logged):

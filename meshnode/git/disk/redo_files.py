@@ -15,7 +15,7 @@ from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import add_synced_directory, not_gone, read_file, sync_file, write_new
+from meshnode.git.disk.files import add_synced_directory, not_gone, read_file, sync_directory, sync_file, write_new
 from meshnode.git.disk.redo_entries import Files, FileState
 
 STATE: Final = "mesh/state.json"
@@ -139,6 +139,12 @@ def sync_names(top: Path, names: Iterable[str]) -> None:
     for path in (*sorted(not_gone(paths) - directories), *sorted(directories, reverse=True)):
         with suppress(FileNotFoundError, NotADirectoryError):
             sync_file(path)
+
+
+def sync_ways(top: Path, names: Iterable[str]) -> None:
+    """Make the directories durable that files of a replica lie in, its own too."""
+    for path in sorted({top / above for name in names for above in Path(name).parents} | {top.parent}, reverse=True):
+        sync_directory(path)
 
 
 def can_sync_all(place: Path) -> bool:

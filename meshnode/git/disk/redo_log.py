@@ -30,7 +30,16 @@ from meshnode.git.disk.deferred_files import DeferredFiles, Join
 from meshnode.git.disk.files import add_synced_directory, read_file
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState, fold_entries, fold_files
-from meshnode.git.disk.redo_files import STATE, Put, can_sync_all, redo_files, sync_names, write_files, write_replica
+from meshnode.git.disk.redo_files import (
+    STATE,
+    Put,
+    can_sync_all,
+    redo_files,
+    sync_names,
+    sync_ways,
+    write_files,
+    write_replica,
+)
 from meshnode.git.disk.redo_segments import Segment, Segments, read_entries
 
 log = logging.getLogger("meshnode.git")
@@ -172,6 +181,11 @@ class RedoLog:
         """
         if not self._segments.names_of(key).isdisjoint(new):
             self.release(key)
+        elif self.names(
+            key, STATE
+        ):  # a power cut could take the whole directory, and the log would not bring the new files back
+            with self._noting_failure():
+                sync_ways(self._layout.repository(key), new)
         with self.deferred.writing(key):
             yield
             named = self._segments.names_of(key)
