@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 from meshnode.base.ids import HEAD, Generation, symbolic
-from meshnode.core.round import Round, WriteKind
+from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.git.replica.pack_parser import format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import KINDS
@@ -23,8 +24,9 @@ NAMES = [*BRANCHES, "refs/tags/t", "refs/tags/t/u", "refs/tags/v", "refs/other/x
 class Story:
     """One repository, as its coordinator knows it."""
 
-    def __init__(self, seed: int) -> None:
-        self.chance, self.writes = Random(seed), Writes()
+    def __init__(self, seed: int, key: ReplicaKey = KEY) -> None:
+        self.chance, self.key, self.writes = Random(seed), key, Writes(key)
+        self.root = key.repository
         self.commits: list[GitObject] = []
         """Those of published rounds."""
         self.peeled: dict[str, str] = {}
@@ -40,7 +42,7 @@ class Story:
             changes[HEAD] = symbolic(MAIN)
         elif not is_plain and chance.random() < 0.05:
             changes[HEAD] = chance.choice([one for one in map(symbolic, BRANCHES) if one != self.writes.refs[HEAD]])
-        self.round = self.writes.draft(WriteKind.CREATE if is_first else WriteKind.UPDATE, changes)
+        self.round = self.writes.draft(WriteKind.CREATE if is_first else WriteKind.UPDATE, changes, fork_root=self.root)
         if not self._brought:
             return await site.vote(self.round)
         whole = write_pack({one.oid: format_entry(KINDS[one.kind], one.body) for one in self._brought}, "sha1")
@@ -50,6 +52,14 @@ class Story:
     def note_published(self) -> None:
         """Let later rounds name what the last one brought."""
         self.commits += [one for one in self._brought if KINDS[one.kind] == "commit"]
+
+    async def fork(self, site: Site, key: ReplicaKey) -> Story:
+        """Make a fork; its story."""
+        fork = Story(self.chance.getrandbits(32), key)
+        fork.root, fork.commits = self.root, self.commits[-1:]
+        round_ = replace(fork.writes.inherit(self.writes), fork_root=self.root, name=f"forks/{key.repository[0]}")
+        await site.fork(fork.writes, round_)
+        return fork
 
     async def come_between(self, site: Site) -> None:
         """Do one of the things that a node does beside its rounds; mostly nothing."""
@@ -61,19 +71,19 @@ class Story:
         elif not self.commits:
             return
         elif draw < 20:
-            await stores.reader.references(KEY)
+            await stores.reader.references(self.key)
         elif draw == 20:
-            await stores.reader.snapshot(KEY)
+            await stores.reader.snapshot(self.key)
         elif draw == 21:
-            await stores.reader.history(KEY, Generation(0))
+            await stores.reader.history(self.key, Generation(0))
         elif draw == 22:
-            await stores.reader.inspect(KEY, is_deep=False)
+            await stores.reader.inspect(self.key, is_deep=False)
         elif draw == 23:
-            await stores.store.purge(KEY)
+            await stores.store.purge(self.key)
         elif draw == 24:
-            await stores.upkeep.pack_references(KEY, is_asked=True)
-        elif draw == 25 and len(packs := await stores.upkeep.packs(KEY)) > 1:
-            await stores.upkeep.combine(KEY, packs)
+            await stores.upkeep.pack_references(self.key, is_asked=True)
+        elif draw == 25 and len(packs := await stores.upkeep.packs(self.key)) > 1:
+            await stores.upkeep.combine(self.key, packs)
 
     def _changes(self) -> dict:
         chance, refs = self.chance, self.writes.refs
@@ -95,7 +105,7 @@ class Story:
 
     def _new(self, name: str) -> str:
         self._count += 1
-        file = make_file(b"%d" % self._count)
+        file = make_file(f"{self.key.repository} {self._count}".encode())
         tree = make_tree({"a": file})
         commit = make_commit(self.commits[-1].oid if self.commits else None, "drawn", tree)
         self._brought += [file, tree, commit]
@@ -106,7 +116,7 @@ class Story:
 
 
 class Drawn(Scenario):
-    """Such a story, for power cuts."""
+    """Such stories of a repository and its forks, for power cuts."""
 
     is_logged = True
 
@@ -114,14 +124,28 @@ class Drawn(Scenario):
         self._seed = seed
 
     async def act(self, site: Site) -> None:
-        story = Story(self._seed)
-        for _ in range(story.chance.choice([4, 8, 20, 30])):
-            round_ = await story.vote(site)
-            await story.come_between(site)
-            if story.commits and story.chance.random() < 0.1:
-                site.tell(Dropped(round_))
-                await site.stores.store.discard(KEY, round_.round_id)
+        chance, stories = Random(self._seed), [Story(self._seed)]
+        keys = [KEY._replace(repository=letter * 32) for letter in "bcd"]
+        for _ in range(chance.choice([4, 8, 20, 30])):
+            story, draw = chance.choice(stories), chance.random()
+            if draw < 0.1 and story.commits and keys:
+                stories.append(await story.fork(site, keys.pop()))
+            elif 0.1 <= draw < 0.15 and len(stories) > 1:
+                stories.remove(story)
+                await site.publish(
+                    story.writes, await site.vote(story.writes.draft(WriteKind.DELETE, fork_root=story.root))
+                )
             else:
-                await site.publish(story.writes, round_)
-                story.note_published()
-            await story.come_between(site)
+                await _write(site, story, chance.choice(stories), is_dropped=draw > 0.9 and bool(story.commits))
+            await chance.choice(stories).come_between(site)
+
+
+async def _write(site: Site, story: Story, other: Story, *, is_dropped: bool) -> None:
+    round_ = await story.vote(site)
+    await other.come_between(site)
+    if is_dropped:
+        site.tell(Dropped(round_))
+        await site.stores.store.discard(story.key, round_.round_id)
+    else:
+        await site.publish(story.writes, round_)
+        story.note_published()
