@@ -303,6 +303,29 @@ def test_a_catalog_that_fails_a_shared_publish(moment: Moment) -> None:
     play(story)
 
 
+def test_an_operation_is_built_on_a_replica_that_has_got_past_the_record_that_it_read() -> None:
+    """It reads outside the write slot, while the rounds of others go on."""
+
+    async def story(cluster: MemoryCluster) -> None:
+        before = await begin(cluster)
+        key = (await cluster.record(NAME)).key
+        writer = cluster.engine("n1").writer
+        read = writer.records.read
+
+        async def read_slowly(key: ReplicaKey):
+            writer.records.read = read
+            at = await read(key)
+            await push(cluster, "n1", NAME, [(branch(1), "", B)])
+            await cluster.wait_until_consistent(NAME)
+            return at
+
+        writer.records.read = read_slowly
+        at, snapshot = await writer.base(key)
+        assert (at.record.generation, snapshot.refs[branch(1)]) == (before, B)
+
+    play(story)
+
+
 def test_turns_go_round_among_those_who_ask() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await begin(cluster)

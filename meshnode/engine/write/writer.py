@@ -113,12 +113,15 @@ class Writer:
         self._check_writable(record, self.membership.partition(record.partition))
 
     async def base(self, key: ReplicaKey) -> tuple[RecordAt, RefsSnapshot]:
-        """The record, which exists, and the references a write would be made on now. Raises as `write` does before its draft."""
+        """The record, which exists, and the references a write would be made on now. Raises as `write` does before its draft.
+
+        The caller does not hold the slot: the references may be those of a later round.
+        """
         at = await self.records.read(key)
-        snapshot = await self.check_base(key, at)
-        if at.record is None or snapshot is None:
+        if at.record is None:
             raise RepositoryNotFound("no such repository", repository=key.repository)
-        return at, snapshot
+        await self.check_applied(key, at, may_be_past=True)
+        return at, await self.replicas.disk.reader.snapshot(key)
 
     def shipment(
         self,
@@ -258,12 +261,14 @@ class Writer:
         await self.check_applied(key, at)
         return await self.replicas.disk.reader.snapshot(key)
 
-    async def check_applied(self, key: ReplicaKey, at: RecordAt) -> None:
+    async def check_applied(self, key: ReplicaKey, at: RecordAt, *, may_be_past: bool = False) -> None:
         """Check that this node may lead a write on a record that exists, and have its replica at that generation."""
         record = at.record
         assert record is not None
         self._check_leading(record, at.partition)
         state = await self.replicas.settle(key, record)
+        if may_be_past and state is not None and state.generation > record.generation:
+            return
         if state is None or (state.generation, state.round_id) != (record.generation, record.round_id):
             self.replicas.report_behind(key, "behind at the start of a write")
             raise ReplicaBehind(
