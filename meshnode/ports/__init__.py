@@ -107,6 +107,7 @@ from meshnode.ports.operations import FilePart, OperationResult, Operations, Out
 from meshnode.ports.packs import (
     MISSED_PACK_BYTES_MAX,
     OBJECTS_MISSING,
+    OBJECTS_UNREACHED,
     CatchUp,
     PackFix,
     PackIngest,
@@ -196,6 +197,7 @@ __all__ = [
     "MISSED_PACK_BYTES_MAX",
     "NOTHING_AHEAD",
     "OBJECTS_MISSING",
+    "OBJECTS_UNREACHED",
     "ActionKind",
     "Activity",
     "Ahead",

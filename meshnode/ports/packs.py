@@ -14,6 +14,8 @@ MISSED_PACK_BYTES_MAX: Final = 256 << 10
 """Largest pack that `PackStore.pushed_packs` gives."""
 OBJECTS_MISSING: Final = "objects are missing"
 """What `PackIngest.check_connected` says of a tip that leads to what is neither here nor in the pack."""
+OBJECTS_UNREACHED: Final = "the push leans on objects that no reference leads to any more; fetch, then push again"
+"""What it says, and `check_again`, where that is here by chance."""
 
 CatchUp: TypeAlias = Callable[[], Awaitable[None]]
 """Has a replica apply what is published."""

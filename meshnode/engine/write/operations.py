@@ -33,6 +33,7 @@ from meshnode.engine.write.ref_policy import check_edits
 from meshnode.engine.write.shared_rounds import SharedRounds
 from meshnode.engine.write.writer import Draft, Request, Writer
 from meshnode.ports import (
+    OBJECTS_UNREACHED,
     FilePart,
     OperationRequest,
     OperationResult,
@@ -50,7 +51,7 @@ ATTEMPTS_MAX: Final = 8
 
 
 class _Moved(Exception):
-    """The reference is not where it was when the operation was built."""
+    """The reference, or one that it stands on, is not where it was when the operation was built."""
 
 
 @dataclass(kw_only=True)
@@ -214,7 +215,12 @@ class _Run:
         haves = _haves(made, base.snapshot)
         packing = self._workshop.pack(made.new, haves, bytes_max=built_at.config.input_bytes_max)
         async with aclosing(packing) as pack:  # type: ignore[type-var]
-            return await deliver(pack)
+            try:
+                return await deliver(pack)
+            except (InvalidRequest, RefConflict) as error:
+                if error.message == OBJECTS_UNREACHED:  # references led there when it was built
+                    raise _Moved from error
+                raise
 
     async def _repetition(self) -> OperationResult | None:
         """What the same request did before, None where it did nothing yet."""

@@ -34,7 +34,7 @@ from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.packs import open_pack, pack_names
-from meshnode.ports import OBJECTS_MISSING
+from meshnode.ports import OBJECTS_MISSING, OBJECTS_UNREACHED
 
 CHECK_MS: Final = 3_600_000
 """The longest push that the configuration allows by default; its own deadline cancels earlier."""
@@ -137,11 +137,7 @@ class Connectivity:
                 left -= set(await on_disk(_ids, known))
                 if not left:
                     return
-        raise InvalidRequest(
-            "the push leans on objects that no reference leads to any more; fetch, then push again",
-            oid=min(left).hex(),
-            objects=len(left),
-        )
+        raise InvalidRequest(OBJECTS_UNREACHED, oid=min(left).hex(), objects=len(left))
 
     async def _known_here(self) -> Sequence[str]:
         """Options that name what surely is on this node. A fork's parents count: nobody prunes what the fork needs of them."""

@@ -16,6 +16,7 @@ import pytest
 from meshnode.auth.channel import CallFailed, SignedChannel
 from meshnode.base.errors import MeshError, OutcomeUnknown, Overloaded, QuorumLost, ReadOnly
 from meshnode.v1 import operation_pb2 as pb
+from meshnode.v1 import ref_pb2
 from tests.e2e.api.caller import Api
 from tests.e2e.api.workbench import (
     AUTHOR,
@@ -123,6 +124,24 @@ def test_competing_commits_on_one_branch_all_land(fragile: Cluster, own: Api, na
     assert {f"file-{number}" for number in range(WRITERS)} <= set(files)
     assert fragile.generation(name) == before + WRITERS
     fragile.wait_quiet()
+
+
+def test_a_commit_whose_parent_is_thrown_away_meanwhile_is_built_anew(fragile: Cluster, own: Api, name: str) -> None:
+    first = commit_files(own, name, put("a", b"a"))
+    update = ref_pb2.RefUpdate(name=MAIN, new_oid=first.oid)
+    back = ref_pb2.UpdateRefsRequest(repository=name, updates=[update]).SerializeToString()
+
+    async def compete(channel: SignedChannel) -> None:
+        for number in range(6):
+            await committed(channel, put("b", b"%d" % number), repository=name)
+            large = put("c", os.urandom(200_000))  # git packs it, and checks it later than the way back is written
+            await asyncio.gather(
+                committed(channel, large, repository=name),
+                channel.unary("/mesh.v1.RefService/UpdateRefs", back, timeout_ms=60_000),
+            )
+
+    own.run(compete, int(first.position.node[1:]))
+    check_everywhere(fragile, name, MAIN, list_refs(fragile.url(1, name))[MAIN])
 
 
 def test_commits_that_compete_with_pushes_land_or_are_refused(
