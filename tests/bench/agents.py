@@ -177,7 +177,7 @@ def _compare_api(bench: Bench, *, writers: int, writes: int) -> None:
             spent, (load.create_commits, load.commit_files, load.update_references, load.create_tags), strict=True
         )
         ways = {way: partial(write, way, work) for way, work in works}
-        *ours, other = interleave({**ways, "http-backend": push}, rounds=bench.rounds(3))
+        *ours, other = interleave({**ways, "http-backend": push}, rounds=bench.rounds(7))
     for series in ours:
         note = f"{1000 * statistics.median(spent[series.name]):.1f} ms of processor time on all nodes"
         bench.table.add(Row(f"{series.name} by the API, {writers} writers, a branch each", series, other, "told", note))
