@@ -18,7 +18,8 @@ from meshnode.auth.responses import MessageTrace
 from meshnode.base.errors import InvalidRequest, InvariantViolated
 from meshnode.base.iterators import closing
 from meshnode.rpc.pipeline.call import Answer
-from meshnode.rpc.pipeline.method import Method
+from meshnode.rpc.pipeline.method import CallerRole, Method
+from meshnode.wire.fields import check_count, may_have_too_many
 from meshnode.wire.message import parse
 from meshnode.wire.transport import CONTINUE_KEY
 
@@ -66,12 +67,20 @@ class CallMessages:
             if self.request.count == 0 and check is not None:
                 check(body)
             self.request.note(body)
-            message = parse(self._method.input, body)
+            message = await self.parse(body)
             if self.request.count == 1:
                 await begin(message)
             yield message
             if self.request.count == 1:
                 await self.want_rest()
+
+    async def parse(self, body: bytes) -> Message:
+        """One message of the request. Raises InvalidRequest, TooLarge."""
+        kind = self._method.input
+        described: Any = kind.DESCRIPTOR
+        if self._method.role is not CallerRole.NODE and may_have_too_many(described, body):
+            await asyncio.to_thread(check_count, described, body)
+        return parse(kind, body)
 
     async def want_rest(self) -> None:
         """Tell the caller to send what follows the first message; once, and not where it is answered already."""

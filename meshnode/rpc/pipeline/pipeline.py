@@ -44,7 +44,6 @@ from meshnode.rpc.pipeline.shared_signatures import SharedSignatures
 from meshnode.rpc.pipeline.spent_tokens import SpentTokens
 from meshnode.telemetry.access import RequestNotes, taking_notes
 from meshnode.telemetry.logs import bind
-from meshnode.wire.message import parse
 from meshnode.wire.status import Status, status_of
 
 T = TypeVar("T")
@@ -119,7 +118,7 @@ class Pipeline:
             await exchange.authenticate(body)
             with self.admission.enter(exchange.caller, method):
                 call = exchange.call(body)
-                request = parse(method.input, body)
+                request = await exchange.messages.parse(body)
                 await exchange.begin(request)
                 return await exchange.in_time(call, answer(exchange, request, call))
 
