@@ -181,9 +181,8 @@ class RedoLog:
         """
         if not self._segments.names_of(key).isdisjoint(new):
             self.release(key)
-        elif self.names(
-            key, STATE
-        ):  # a power cut could take the whole directory, and the log would not bring the new files back
+        elif self.names(key, STATE):
+            # A power cut could take the whole directory, and the log would not bring the new files back.
             with self._noting_failure():
                 sync_ways(self._layout.repository(key), new)
         with self.deferred.writing(key):
