@@ -123,13 +123,13 @@ class _Run:
             for attempt in range(1, ATTEMPTS_MAX + 1):
                 try:
                     return await self._attempt()
-                except (_Moved, Fenced) as moved:
+                except (_Moved, Fenced):
                     log.info(
                         "operation_overtaken",
                         extra={"repository": self._key.repository, "ref": self._target.ref, "attempt": attempt},
                     )
-                    if self.is_abandoned and isinstance(moved, Fenced):
-                        raise
+                    if self.is_abandoned:
+                        break
         raise RefConflict(
             "others keep writing to the reference or its repository; nothing was written",
             ref=self._target.ref,
