@@ -42,9 +42,7 @@ def check_count(kind: Descriptor, body: bytes) -> None:
     count, waiting = 0, [(kind, body)]
     while waiting:
         kind, body = waiting.pop()
-        inner = {
-            one.number: one.message_type for one in kind.fields if one.message_type and _has_lists(one.message_type)
-        }
+        inner = _inner_with_lists(kind)
         for number, place in fields_in(body):
             count += 1
             if count > REQUEST_FIELDS_MAX:
@@ -54,8 +52,13 @@ def check_count(kind: Descriptor, body: bytes) -> None:
 
 
 @cache
+def _inner_with_lists(kind: Descriptor) -> dict[int, Descriptor]:
+    return {one.number: one.message_type for one in kind.fields if one.message_type and _has_lists(one.message_type)}
+
+
+@cache
 def _has_lists(kind: Descriptor) -> bool:
-    return any(one.is_repeated or (one.message_type and _has_lists(one.message_type)) for one in kind.fields)
+    return any(one.is_repeated for one in kind.fields) or bool(_inner_with_lists(kind))
 
 
 def _varint(body: bytes, at: int) -> tuple[int, int]:
