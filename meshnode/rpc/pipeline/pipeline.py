@@ -12,7 +12,7 @@ is cancelled where it waits, and what it started is closed before its place is f
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import field
 from typing import Any, Final, Protocol, TypeVar
@@ -30,6 +30,7 @@ from meshnode.base.errors import (
     Unauthenticated,
 )
 from meshnode.base.ids import NodeId
+from meshnode.base.iterators import once
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import LimitSettings
 from meshnode.ports import Clock, Entropy
@@ -102,7 +103,7 @@ class Pipeline:
         """
 
         async def answer(exchange: _Exchange, request: Message, call: Call) -> bytes:
-            return await exchange.messages.answer_but_last(run(_only(request), call))
+            return await exchange.messages.answer_but_last(run(once(request), call))
 
         return self._of_one_message(method, answer)
 
@@ -372,8 +373,3 @@ class _Exchange:
                 facts={} if call is None else call.facts,
             ),
         )
-
-
-async def _only(request: Message) -> AsyncIterator[Message]:
-    """A request of one message as those are given that stream."""
-    yield request
