@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from enum import Enum, auto
 from typing import Final, Protocol, TypeAlias
 
 from meshnode.base.ids import ObjectId, RefName, RoundId
 from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
+from meshnode.ports.objects import ObjectKind
 
 MISSED_PACK_BYTES_MAX: Final = 256 << 10
 """Largest pack that `PackStore.pushed_packs` gives."""
@@ -19,6 +20,8 @@ OBJECTS_UNREACHED: Final = "the push leans on objects that no reference leads to
 
 CatchUp: TypeAlias = Callable[[], Awaitable[None]]
 """Has a replica apply what is published."""
+Built: TypeAlias = Mapping[ObjectId, tuple[ObjectKind, bytes]]
+"""A few objects that this node has made, by ids that it has worked out."""
 
 
 @struct(kw_only=True)
@@ -208,7 +211,7 @@ class PackStore(Protocol):
         self,
         key: ReplicaKey,
         round_id: RoundId,
-        data: bytes,
+        data: bytes | Built,
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),
@@ -218,7 +221,8 @@ class PackStore(Protocol):
         """Take a whole pack in without git, where it is plain: it brings all of `tips`, git's checks would find nothing in it,
         and references surely lead to what it leaves out. None: ask `open_ingest`, which has the last word.
 
-        Where `data` is b"", or a pack without objects, references name all tips. `names`: the references that it changes.
+        Where `data` is b"", or a pack without objects, references name all tips. What was `Built` is checked as a pack is.
+        `names`: the references that it changes.
 
         `catch_up` is awaited before anything is asked of the replica's references or objects; what it raises goes to the caller.
 

@@ -12,6 +12,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey
 from meshnode.ports.merges import Merges
 from meshnode.ports.objects import ObjectKind
+from meshnode.ports.packs import Built
 from meshnode.ports.patches import Patches
 
 
@@ -151,11 +152,12 @@ class Workshop(Protocol):
         """A commit of the replica or of this workshop. Raises NotFound."""
         ...
 
-    def pack(self, tip: ObjectId, haves: Sequence[ObjectId], *, bytes_max: int = 0) -> AsyncIterator[bytes]:
-        """A thin pack of what `tip` reaches and `haves`, commits of the replica, do not.
+    def built(self, tip: ObjectId) -> Built | None:
+        """The objects written here that `tip` leads to, where they are few and in memory. They may lean on anything in the replica."""
+        ...
 
-        A small one may do without deltas, unless it would have more than `bytes_max` then; 0 is no limit.
-        """
+    def pack(self, tip: ObjectId, haves: Sequence[ObjectId]) -> AsyncIterator[bytes]:
+        """A thin pack of what `tip` reaches and `haves`, commits of the replica, do not."""
         ...
 
 

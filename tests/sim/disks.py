@@ -12,6 +12,7 @@ from meshnode.git.memory.store import open_memory_stores
 from meshnode.git.replica.stores import Stores
 from meshnode.ports import (
     AsideCopy,
+    Built,
     CatchUp,
     Inspection,
     LastRun,
@@ -215,7 +216,7 @@ class _Packs:
         self,
         key: ReplicaKey,
         round_id: RoundId,
-        data: bytes,
+        data: bytes | Built,
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),

@@ -13,7 +13,7 @@ ends by itself and must not be.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -36,7 +36,17 @@ from meshnode.engine.write.shared_rounds import (
 )
 from meshnode.engine.write.shipping import Shipment
 from meshnode.engine.write.writer import Draft, Request, Writer
-from meshnode.ports import PackFix, PackIngest, RefsSnapshot, Sender, StageChunk, StageFix, WholePack, WriteResult
+from meshnode.ports import (
+    Built,
+    PackFix,
+    PackIngest,
+    RefsSnapshot,
+    Sender,
+    StageChunk,
+    StageFix,
+    WholePack,
+    WriteResult,
+)
 
 CHUNK_BYTES: Final = 512 << 10
 """Size of the messages between nodes; a stream's cost goes by messages up to about this size."""
@@ -141,14 +151,8 @@ class Delivery:
             if head is not None and self._record is None:
                 whole = await self._read_first(head, edits)
             elif head is not None:
-                writer.peers.begin_write(key.repository)
-                try:
-                    async with own_faults_first(writer.replicas, key):
-                        return await self._share(shared, head, edits, make_draft, make_request, deleted=deleted)
-                except NeedsGit:
-                    self.is_deciding = False  # it may have been sent with others once, and been overtaken
-                finally:
-                    writer.peers.end_write(key.repository)
+                with suppress(NeedsGit):
+                    return await self.share(shared, head, edits, make_draft, make_request, deleted=deleted)
             if head is not None and whole is None:
                 line = shared.at_git.place(self._name)
         await self._catch_up()
@@ -167,6 +171,28 @@ class Delivery:
             for round_id in {first, self.round_id}:
                 if round_id != self.round_id or not self.is_deciding:
                     await writer.replicas.clean_up(writer.replicas.disk.store.discard(key, round_id))
+
+    async def share(
+        self,
+        shared: SharedRounds,
+        data: bytes | Built,
+        edits: Sequence[RefEdit],
+        make_draft: MakeDeliveryDraft,
+        make_request: Callable[[], Awaitable[Request]],
+        *,
+        deleted: Sequence[RefName] = (),
+    ) -> WriteResult | None:
+        """Write together with others, where that is allowed. Raises NeedsGit: nothing was done, and `run` may follow; else as `run`."""
+        writer = self._writer
+        writer.peers.begin_write(self.key.repository)
+        try:
+            async with own_faults_first(writer.replicas, self.key):
+                return await self._share(shared, data, edits, make_draft, make_request, deleted=deleted)
+        except NeedsGit:
+            self.is_deciding = False  # it may have been sent with others once, and been overtaken
+            raise
+        finally:
+            writer.peers.end_write(self.key.repository)
 
     async def _catch_up(self) -> None:
         """What comes may lean on what the last write brought, and that is applied a moment after its answer."""
@@ -189,14 +215,13 @@ class Delivery:
     async def _share(
         self,
         shared: SharedRounds,
-        data: bytes,
+        data: bytes | Built,
         edits: Sequence[RefEdit],
         make_draft: MakeDeliveryDraft,
         make_request: Callable[[], Awaitable[Request]],
         *,
         deleted: Sequence[RefName],
     ) -> WriteResult | None:
-        """Write together with others. Raises NeedsGit, and then nothing was done; else as `run`."""
         writer, packs = self._writer, self._writer.replicas.disk.packs
         tips, commits = new_tips(edits)
         names = [*(edit.name for edit in edits), *deleted]
@@ -211,6 +236,8 @@ class Delivery:
         self.pack_id = small.pack_id
 
         async def draft(at: RecordAt, snapshot: RefsSnapshot) -> Draft | None:
+            if not isinstance(data, bytes) and 0 < at.config.input_bytes_max < small.size_bytes:
+                raise NeedsGit  # which makes deltas of it
             check_input_size(at.config, small.size_bytes)
             return await make_draft(at, snapshot, small.size_bytes > 0)
 

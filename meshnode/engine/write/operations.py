@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -25,12 +25,12 @@ from meshnode.engine.ground.records import RecordAt
 from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.replica.own_faults import own_faults_first
-from meshnode.engine.write.delivery import Delivery
+from meshnode.engine.write.delivery import Delivery, MakeDeliveryDraft
 from meshnode.engine.write.edits import EditPlan
 from meshnode.engine.write.recipe_context import Base, Made, Recipe
 from meshnode.engine.write.recipes import RecipeBook
 from meshnode.engine.write.ref_policy import check_edits
-from meshnode.engine.write.shared_rounds import SharedRounds
+from meshnode.engine.write.shared_rounds import NeedsGit, SharedRounds
 from meshnode.engine.write.writer import Draft, Request, Writer
 from meshnode.ports import (
     OBJECTS_UNREACHED,
@@ -42,6 +42,7 @@ from meshnode.ports import (
     Target,
     Workshop,
     Workshops,
+    WriteResult,
 )
 
 log = logging.getLogger("meshnode.engine")
@@ -194,33 +195,39 @@ class _Run:
             await check_edits(packs, self._key, at.config, edits, round_id=delivery.round_id)
             return Draft(kind=WriteKind.UPDATE, name=at.record.name, edits=edits, has_pack=has_pack)
 
-        async def request() -> Request:
-            return Request(target.request_key, target.actor)
+        result = await self._deliver(delivery, base, made, [RefEdit(target.ref, old, new)], draft)
+        if result is None:
+            return repeated[0]
+        return OperationResult(
+            outcome=Outcome.WRITTEN,
+            oid=made.new,
+            previous=base.head,
+            generation=result.generation,
+            round_id=result.round_id,
+        )
 
-        async def deliver(pack: AsyncIterator[bytes] | None) -> OperationResult:
-            edits = [RefEdit(target.ref, old, new)]
-            result = await delivery.run(pack, edits, draft, request, shared=self._operations.shared)
-            if result is None:
-                return repeated[0]
-            return OperationResult(
-                outcome=Outcome.WRITTEN,
-                oid=made.new,
-                previous=base.head,
-                generation=result.generation,
-                round_id=result.round_id,
-            )
-
+    async def _deliver(
+        self, delivery: Delivery, base: Base, made: Made, edits: Sequence[RefEdit], draft: MakeDeliveryDraft
+    ) -> WriteResult | None:
+        """Write what was made: as it is in memory where that will do, else as git packs it."""
+        shared = self._operations.shared
         if not made.has_objects or made.new is None:
-            return await deliver(None)
-        haves = _haves(made, base.snapshot)
-        packing = self._workshop.pack(made.new, haves, bytes_max=built_at.config.input_bytes_max)
-        async with aclosing(packing) as pack:  # type: ignore[type-var]
+            return await delivery.run(None, edits, draft, self._request, shared=shared)
+        if shared.is_allowed and (built := self._workshop.built(made.new)) is not None:
+            with suppress(NeedsGit):
+                return await delivery.share(shared, built, edits, draft, self._request)
+            if self.is_abandoned:
+                raise _Moved
+        async with aclosing(self._workshop.pack(made.new, _haves(made, base.snapshot))) as pack:  # type: ignore[type-var]
             try:
-                return await deliver(pack)
+                return await delivery.run(pack, edits, draft, self._request, shared=shared)
             except (InvalidRequest, RefConflict) as error:
                 if error.message == OBJECTS_UNREACHED:  # references led there when it was built
                     raise _Moved from error
                 raise
+
+    async def _request(self) -> Request:
+        return Request(self._target.request_key, self._target.actor)
 
     async def _repetition(self) -> OperationResult | None:
         """What the same request did before, None where it did nothing yet."""

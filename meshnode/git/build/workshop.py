@@ -4,7 +4,7 @@
     open -> blobs, trees, commits (loose, never synced) -> pack -> the way of a push -> removed
 
 The directory is made only when git or a worker has to see something, or much was written; until then objects are held in memory
-(`held_objects.py`). So a commit of some files costs no file and no process, and takes none of the node's places for operations.
+(`held_objects.py`), and need no pack. So a commit of some files costs no file and no process, and takes none of the node's places for operations.
 
 A workshop holds no promise, as a quarantine holds none: it goes after its operation, behind the answer, and a node that
 starts throws every one away. Git commands run in it see the replica's objects through its alternates and write to it only.
@@ -42,7 +42,17 @@ from meshnode.git.process.queries import PLAIN
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.replica_files import ReplicaFiles
-from meshnode.ports import CommitFacts, Merges, NewCommit, NewTag, ObjectKind, Objects, Patches, RawObject, TreeAction
+from meshnode.ports import (
+    Built,
+    CommitFacts,
+    Merges,
+    NewCommit,
+    NewTag,
+    ObjectKind,
+    Objects,
+    Patches,
+    TreeAction,
+)
 
 INLINE_BYTES_MAX: Final = 1 << 20
 """A file up to this is kept in memory until it is whole; a larger one goes to the disk first."""
@@ -233,12 +243,12 @@ class GitWorkshop:
             raise NotFound(f"the object is no {kind.value}", oid=oid, kind=found.value)
         return data
 
-    async def pack(self, tip: ObjectId, haves: Sequence[ObjectId], *, bytes_max: int = 0) -> AsyncIterator[bytes]:
+    def built(self, tip: ObjectId) -> Built | None:
+        """The new objects that `tip` leads to, where all that was written is in memory."""
+        return None if self.held is None else self.held.reached(tip) or None
+
+    async def pack(self, tip: ObjectId, haves: Sequence[ObjectId]) -> AsyncIterator[bytes]:
         """A thin pack of what is new; git is stopped when the iterator is closed."""
-        whole = None if self.held is None else await self.held.pack(tip, haves, self._read_replica)
-        if whole is not None and not 0 < bytes_max < len(whole):
-            yield whole
-            return
         directory = await self.directory()
         process = await self.commands.open(
             _PACK, git_dir=directory, environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=CONFIG
@@ -307,9 +317,6 @@ class GitWorkshop:
         shared = [*alternates_of(self.repository), self.repository / "objects"]
         write_skeleton(place, self.object_format, "".join(f"{objects}\n" for objects in shared))
         write_loose_objects(self._own_objects, self.object_format, held.contents.values())
-
-    async def _read_replica(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
-        return await self.objects.read(self.key, oids, bytes_max=bytes_max)
 
     async def _write(self, kind: ObjectKind, data: bytes) -> ObjectId:
         (oid,) = await self.write_all([(kind, data)])

@@ -24,6 +24,7 @@ from meshnode.git.memory.packs import (
 from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
 from meshnode.ports import (
     OBJECTS_MISSING,
+    Built,
     CatchUp,
     Inspection,
     PackIngest,
@@ -182,7 +183,7 @@ class MemoryPackStore:
         self,
         key: ReplicaKey,
         round_id: RoundId,
-        data: bytes,
+        data: bytes | Built,
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),
@@ -193,7 +194,7 @@ class MemoryPackStore:
         del round_id, commits, names
         if catch_up is not None:
             await catch_up()
-        if key not in self._disk.replicas:
+        if key not in self._disk.replicas or not isinstance(data, bytes):
             return None
         if not data:
             push = MemoryNamedTips(lambda: set(self._disk.replicas[key].refs.values()).issuperset(tips))

@@ -28,7 +28,7 @@ from meshnode.git.replica.quarantine import open_quarantine, quarantine_environm
 from meshnode.git.replica.receive import GitReceive, check_whole
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.small_push import GitSmallPush, NamedTips, NoSurroundings, ReplicaSurroundings, held_of
-from meshnode.ports import CatchUp, Objects, PackIngest, PackReceive, Sender, SmallPush, WholePack
+from meshnode.ports import Built, CatchUp, Objects, PackIngest, PackReceive, Sender, SmallPush, WholePack
 
 ANCESTRY_MS: Final = 60_000
 """Looking whether a branch is moved forward; the write slot waits for it."""
@@ -109,7 +109,7 @@ class GitPackStore:
         self,
         key: ReplicaKey,
         round_id: RoundId,
-        data: bytes,
+        data: bytes | Built,
         tips: Collection[ObjectId],
         *,
         commits: Collection[ObjectId] = (),

@@ -24,6 +24,7 @@ from meshnode.base.ids import ObjectId
 from meshnode.base.structs import struct
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.packs import KINDS, OFS_DELTA, REF_DELTA, SIZE_BITS_MAX, apply_delta
+from meshnode.ports import Built
 
 OBJECTS_MAX: Final = 200
 """Most objects in a pack that is parsed here: about 3 ms of work."""
@@ -41,6 +42,8 @@ _SHORT_BYTES_MAX: Final = 7_900
 """What fits the smaller window below. It shrinks no less with that and a quarter of the tables, which take a third of its time to clear."""
 _SHORT_WINDOW_BITS: Final = 13
 _SHORT_MEMORY_LEVEL: Final = 6
+_BUILT_LEVEL: Final = 6
+"""Git's own: a file that never becomes a delta is stored as it is deflated here."""
 HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
 _CODES: Final = {kind: code for code, kind in KINDS.items()}
 
@@ -73,6 +76,7 @@ class SmallPack:
         self._object_format = object_format
         self._length = HASH_BYTES[object_format]
         self._data = data
+        self.size_bytes = len(data)
         self._whole: dict[int, ObjectId] = {}
         self._deltas: dict[int, _Delta] = {}
         self._room = CONTENT_BYTES_MAX
@@ -99,9 +103,18 @@ class SmallPack:
             return None
         return pack
 
+    @classmethod
+    def of(cls, built: Built, object_format: str) -> SmallPack:
+        """What `parse` would make of a pack of these objects."""
+        pack = cls(b"", object_format)
+        for oid, (kind, content) in built.items():
+            pack.objects[oid] = WholeObject(kind.value, content, format_entry(kind.value, content, _BUILT_LEVEL))
+        pack.size_bytes = _HEADER.size + sum([len(one.entry) for one in pack.objects.values()]) + pack._length
+        return pack
+
     @property
     def pack_id(self) -> str:
-        """The checksum that the pack ends with."""
+        """The checksum that the pack ends with; "" for objects that came as none."""
         return self._data[-self._length :].hex()
 
     @property

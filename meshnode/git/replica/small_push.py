@@ -24,11 +24,13 @@ from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tag, is_plain_tree, split_tree
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, SmallPack, WholeObject
 from meshnode.git.replica.replica_files import ReplicaFiles
-from meshnode.ports import CatchUp, ObjectInfo, ObjectKind, Objects, RawObject
+from meshnode.ports import Built, CatchUp, ObjectInfo, ObjectKind, Objects, RawObject
 
 _BYTES_PER_ITEM: Final = 16
 """Bytes of a pack that `in_background` counts as one item: up to 16 KB are read on the loop, in a millisecond or
 two."""
+_BUILT_BYTES_PER_ITEM: Final = 32
+"""The same of objects that are deflated: up to 32 KB."""
 _LIKELY_MAX: Final = 8
 """References of a push below which its parents are looked for."""
 _KINDS: Final = {kind.value: kind for kind in ObjectKind}
@@ -116,23 +118,21 @@ class NoSurroundings:
 class GitSmallPush:
     """`SmallPush` of a replica on disk. Made by `read`."""
 
-    def __init__(
-        self, around: Surroundings, pack: SmallPack, brought: Brought, size_bytes: int, tips: Collection[ObjectId]
-    ) -> None:
+    def __init__(self, around: Surroundings, pack: SmallPack, brought: Brought, tips: Collection[ObjectId]) -> None:
         self._around = around
         self._tips = tips
         self._brought = brought
         self._edited: Final[Collection[ObjectId]] = pack.edited
         self._footing: frozenset[str] = frozenset()
         self.pack_id: Final = pack.pack_id
-        self.size_bytes: Final = size_bytes
+        self.size_bytes: Final = pack.size_bytes
         self.objects: Final[Mapping[ObjectId, WholeObject]] = pack.objects
 
     @classmethod
     async def read(
         cls,
         around: Surroundings,
-        data: bytes,
+        data: bytes | Built,
         object_format: str,
         tips: Collection[ObjectId],
         commits: Collection[ObjectId],
@@ -143,7 +143,11 @@ class GitSmallPush:
 
         It is taken apart before `catch_up`: the round that answered its writer is being applied meanwhile.
         """
-        pack = await in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
+        if isinstance(data, bytes):
+            pack = await in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
+        else:
+            size_bytes = sum([len(content) for _, content in data.values()])
+            pack = await in_background(size_bytes // _BUILT_BYTES_PER_ITEM, SmallPack.of, data, object_format)
         if catch_up is not None:
             await catch_up()
         if pack is None or not (pack.is_whole or await _complete(around, pack)):
@@ -151,7 +155,7 @@ class GitSmallPush:
         brought = _check(pack.objects, HASH_BYTES[object_format])
         if brought is None or not brought.kinds.keys() >= {*tips} or {*map(brought.kinds.get, commits)} - {"commit"}:
             return None
-        push = cls(around, pack, brought, len(data), tips)
+        push = cls(around, pack, brought, tips)
         return push if await push._find_footing() else None
 
     async def stands_firm(self) -> bool:

@@ -15,6 +15,8 @@ from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.git.build.held_objects import BYTES_MAX
 from meshnode.git.build.workshop import GitWorkshop
 from meshnode.git.replica.pack_parser import OBJECTS_MAX
+from meshnode.git.replica.pack_writer import write_pack
+from meshnode.git.replica.small_push import GitSmallPush, held_of
 from meshnode.ports import ActionKind, NewCommit, NewTag, ObjectKind, Person, TreeAction
 from tests.adapters.git.build.test_workshop import KEY, Site, pieces
 from tests.adapters.git.sample import git
@@ -41,16 +43,37 @@ class Work:
         )
 
     async def is_packed_in_memory(self, tip: ObjectId, haves: Sequence[ObjectId]) -> bool:
-        """Whoever makes the pack, it has just what git finds new."""
-        pack = b"".join([piece async for piece in self.workshop.pack(tip, haves)])
-        is_in_memory = not list(self.site.incoming.iterdir())
-        assert len(pack) <= SMALL_BYTES_MAX or not is_in_memory
+        """Whoever makes the pack, it has just what git finds new. References name `haves` and nothing else."""
+        built, object_format = self.workshop.built(tip), self.workshop.object_format
+        small = built and await GitSmallPush.read(Around(self.site, haves), built, object_format, [tip], [])
+        if small:
+            pack = write_pack(held_of([small]), object_format).data
+            assert len(pack) == small.size_bytes <= SMALL_BYTES_MAX
+        else:
+            pack = b"".join([piece async for piece in self.workshop.pack(tip, haves)])
+        assert bool(small) == (not list(self.site.incoming.iterdir()))
         name = git("index-pack", "--stdin", "--strict", "--fix-thin", path=self.site.path, stdin=pack).split()[1]
         index = (self.site.path / "objects" / "pack" / f"pack-{name.decode()}.idx").read_bytes()
         packed = {line.split()[1] for line in git("show-index", path=self.site.path, stdin=index).splitlines()}
         new = git("rev-list", "--objects", "--no-object-names", tip, "--not", *haves, path=self.site.path)
         assert packed == set(new.split())
-        return is_in_memory
+        return bool(small)
+
+
+class Around:
+    """A replica with some references."""
+
+    def __init__(self, site: Site, named: Sequence[ObjectId]) -> None:
+        self.site, self.named = site, named
+
+    async def references(self):
+        return frozenset(self.named)
+
+    async def likely(self):
+        return []
+
+    async def read(self, oids, bytes_max):
+        return await self.site.pool.read(KEY, oids, bytes_max=bytes_max)
 
 
 @asynccontextmanager
@@ -90,6 +113,12 @@ async def test_a_file_of_another_branch_travels(tmp_path: Path) -> None:
 async def test_a_parent_that_the_others_may_lack_travels(tmp_path: Path) -> None:
     async with at_work(tmp_path) as work:
         tip = await work.commit([work.site.id_of("topic/one")], (b"new", b"new"))
+        assert not await work.is_packed_in_memory(tip, [work.main])
+
+
+async def test_what_was_built_is_checked_as_a_push_is(tmp_path: Path) -> None:
+    async with at_work(tmp_path) as work:
+        tip = await work.commit([work.main], (b".gitmodules", b'[submodule "a"]\n\tpath = a\n\turl = ../a\n'))
         assert not await work.is_packed_in_memory(tip, [work.main])
 
 

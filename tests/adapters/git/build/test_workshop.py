@@ -74,7 +74,7 @@ async def test_a_workshop_takes_a_place_for_much_memory_or_a_worker_and_none_for
         action = TreeAction(kind=ActionKind.PUT, path=b"new", blob=await workshop.add_blob(pieces(b"new")))
         tree = await workshop.edit_tree((await workshop.read_commit(main)).tree, [action])
         tip = await workshop.write_commit(NewCommit(tree=tree, parents=[main], author=ada, committer=ada, message=b"m"))
-        assert [pack[:12] async for pack in workshop.pack(tip, [main])] == [b"PACK\0\0\0\2\0\0\0\3"]
+        assert len(workshop.built(tip)) == 3
 
     async def without_end():
         for _ in range(UNPLACED_BYTES_MAX // 1_000 + 1):
