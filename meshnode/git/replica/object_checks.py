@@ -39,15 +39,15 @@ _NAME: Final = re.compile(rb"(40000|100644|100755|120000|160000) ([^\0/]{1,255})
 _LISTINGS_KEPT: Final = 512
 _LISTING_BYTES_MAX: Final = 8 << 10
 """Modes and names of a tree that are remembered as plain or not: most commits change only ids."""
-_ODD_BEGINNING: Final = re.compile(
-    rb"\0\.(?:"
-    rb"\.?\0"  # the directory itself and the one above
-    rb"|(?!git(?:ignore|attributes|modules|keep|hub|lab|lab-ci\.yml|ea)\0)[gG][iI][tT])"
-)
-_ODD_SIGN: Final = re.compile(rb"[\\:\x01-\x1f]")
-_ODD_LETTERS: Final = re.compile(
-    rb"~[0-9]"  # short names of Windows
-    rb"|\xe2\x80[\x8c-\x8f\xaa-\xae]|\xe2\x81[\xaa-\xaf]|\xef\xbb\xbf"  # letters that macOS does not count
+_USUAL: Final = READ_BY_GIT | {b".gitignore"}
+_CONTROL: Final = re.compile(rb"[\x01-\x1f]")
+_UNCOUNTED: Final = re.compile(rb"\xe2\x80[\x8c-\x8f\xaa-\xae]|\xe2\x81[\xaa-\xaf]|\xef\xbb\xbf")
+"""Letters that macOS leaves out when it compares names."""
+_ALIAS: Final = re.compile(
+    rb"\0(?:\.git(?:attributes|ignore|modules)?"
+    rb"|(?:[gm][^\0]{0,5})?~[0-9]+)"  # short names of Windows
+    rb"[ .]*[\0:\x80-\xff]",  # what Windows drops, or takes for a stream; git ends a name at bytes that are no UTF-8
+    re.IGNORECASE,
 )
 _NOTHING: Final = {size: bytes(1 + size) for size in (20, 32)}
 """The end of a name, and the id of no object."""
@@ -98,8 +98,10 @@ def _is_plain_listing(listing: bytes) -> bool:
     mode_of = dict(zip(names, modes, strict=True))
     if not modes[-1] or len(mode_of) != len(rows):
         return False
-    text = b"\0%s\0" % b"\0".join(names)
-    if _ODD_BEGINNING.search(text) or _ODD_SIGN.search(text) or _ODD_LETTERS.search(text):
+    text = b"\0%s\0" % b"\0".join(mode_of.keys() - _USUAL)
+    if b"." in mode_of or b".." in mode_of or _CONTROL.search(text):
+        return False
+    if _ALIAS.search(_UNCOUNTED.sub(b"", text).replace(b"\\", b"\0")):
         return False
     keys = [name + b"/" if mode == _TREE else name for mode, name in rows]
     return keys == sorted(keys) and _FILES.issuperset(map(mode_of.get, mode_of.keys() & READ_BY_GIT))

@@ -163,11 +163,38 @@ def test_plain_commits() -> None:
 
 @pytest.mark.parametrize(
     "names",
-    [[b".git"], [b".GIT"], [b".Git", b"a"], [b".."], [b"a", b"a"], [b"b", b"a"], [b"git~1"], [b".g\xe2\x80\x8cit"], [b"a\\b"],
+    [[b".git"], [b".GIT"], [b".Git", b"a"], [b".."], [b"a", b"a"], [b"b", b"a"], [b"git~1"], [b".g\xe2\x80\x8cit"], [b"a\\.git"],
      [b".git "], [b".gitignore."], [b".GITMODULES"], [b"x" * 300], [b".git::$INDEX_ALLOCATION"], [b"a\nb"]],
 )  # fmt: skip
 def test_odd_names_are_left_to_git(names: list[bytes]) -> None:
     assert not is_plain(b"".join(entry(b"100644", name) for name in names), 20)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [".git-blame-ignore-revs", ".githooks", ".gitpod.yml", ".gitreview", ".git_archival.txt", ".gitignore.in", "File::Spec.3pm",
+     "12:30.log", "a\\x2db.mount", "notes.txt~1", "\u0646\u06cc\u0645\u200c\u0641\u0627\u0635\u0644\u0647"],
+)  # fmt: skip
+def test_names_that_projects_have_need_no_git(name: str) -> None:
+    """One in the top directory would send each push of its repository the long way."""
+    assert is_plain(entry(b"100644", name.encode()), 20)
+
+
+def test_git_takes_no_plain_name_for_one_of_its_own(tmp_path: Path) -> None:
+    """Each is a link, which git objects to under every name that it reads."""
+    stems = [b".git", b".gitmodules", b".gitattributes", b".gitignore", b"git~1", b"gitmod~4", b"gi7eba~1", b"~1234567"]
+    bits = [b" ", b".", b":", b"\\", b"x", b"1", b"~", b"\xff", b"\xe2", b"\xe2\x80\x8d", b"\xef\xbb\xbf", b"\xc3\xbc"]
+    chance, names = Random(3), set()
+    for _ in range(20_000):
+        letters = [bytes([one]) for one in chance.choice([bytes.upper, bytes.lower])(chance.choice(stems))]
+        for _ in range(chance.randint(1, 3)):
+            at = chance.choice([0, len(letters), len(letters), chance.randrange(len(letters))])
+            letters[at : at + (chance.random() < 0.1)] = [chance.choice(bits)]
+        names.add(b"".join(letters))
+    trees = [entry(b"120000", name) for name in names - {b".gitignore"}]
+    plain = [tree for tree in trees if is_plain(tree, 20)]
+    assert len(trees) / 3 < len(plain) < len(trees) * 0.9
+    assert findings_in(tmp_path, {object_id("sha1", "tree", tree): format_entry("tree", tree) for tree in plain}) == []
 
 
 def test_plain_tags() -> None:
@@ -202,7 +229,6 @@ def test_plain_trees() -> None:
 
 def test_git_finds_nothing_in_what_is_plain(tmp_path: Path) -> None:
     """Seeded changes of good objects; git's strictest look at all that passed ours, in one go."""
-    git("init", "-q", "--bare", git_dir=tmp_path)
     chance = Random(7)
     goods = [entry(b"100644", b".gitignore") + entry(b"40000", b"d") + entry(b"100755", b"e"), COMMIT, TAG]
     checks = {"tree": is_plain, "commit": is_plain_commit, "tag": is_plain_tag}
@@ -234,14 +260,19 @@ def test_git_finds_nothing_in_what_is_plain(tmp_path: Path) -> None:
         if checks[kind](bytes(content), 20):
             plain[object_id("sha1", kind, bytes(content))] = format_entry(kind, bytes(content))
     assert looked_at / 50 < len(plain) < looked_at * 0.8
-    whole = write_pack(plain, "sha1")
+    assert findings_in(tmp_path, plain) == []
+
+
+def findings_in(tmp_path: Path, entries: dict[ObjectId, bytes]) -> list[str]:
+    git("init", "-q", "--bare", git_dir=tmp_path)
+    whole = write_pack(entries, "sha1")
     (tmp_path / "objects/pack" / f"pack-{whole.fix.pack_id}.pack").write_bytes(whole.data)
     (tmp_path / "objects/pack" / f"pack-{whole.fix.pack_id}.idx").write_bytes(whole.index)
     told = subprocess.run(  # it fails for links that lead nowhere, which is no matter here
         ["git", "fsck", "--strict", "--no-dangling"], cwd=tmp_path, capture_output=True, text=True, check=False
     )
     lines = [line for line in (told.stdout + told.stderr).splitlines() if re.match(r"(?:error|warning) in ", line)]
-    assert [line for line in lines if not line.endswith(": broken links")] == []
+    return [line for line in lines if not line.endswith(": broken links")]
 
 
 def test_content_made_to_share_an_id_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
