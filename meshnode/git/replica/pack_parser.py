@@ -22,8 +22,9 @@ import pygit2
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
 from meshnode.base.ids import ObjectId
 from meshnode.base.structs import struct
+from meshnode.git.replica.deflating import deflate
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.packs import KINDS, OFS_DELTA, REF_DELTA, SIZE_BITS_MAX, apply_delta
+from meshnode.git.replica.packs import KINDS, OFS_DELTA, REF_DELTA, SIZE_BITS_MAX, apply_delta, made_size
 from meshnode.ports import Built
 
 OBJECTS_MAX: Final = 200
@@ -37,13 +38,10 @@ _VERSION: Final = 2
 _ENTRY_BYTES_MIN: Final = 9
 """One byte of header, eight of an empty deflated stream."""
 _STORED_BYTES_MAX: Final = 512
-"""Longest tree that is not deflated: it is mostly ids, and zlib's tables take as long as a file of a kilobyte."""
-_SHORT_BYTES_MAX: Final = 7_900
-"""What fits the smaller window below. It shrinks no less with that and a quarter of the tables, which take a third of its time to clear."""
-_SHORT_WINDOW_BITS: Final = 13
-_SHORT_MEMORY_LEVEL: Final = 6
-_BUILT_LEVEL: Final = 6
-"""Git's own: a file that never becomes a delta is stored as it is deflated here."""
+"""Longest tree that is not deflated: it is mostly ids."""
+_STORED: Final = Struct("<3sHh")
+_STORED_BEGINNING: Final = b"\x78\x01\x01"
+"""A zlib stream, and its only block, which is not deflated (RFC 1950, RFC 1951)."""
 HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
 _CODES: Final = {kind: code for code, kind in KINDS.items()}
 
@@ -108,7 +106,7 @@ class SmallPack:
         """What `parse` would make of a pack of these objects."""
         pack = cls(b"", object_format)
         for oid, (kind, content) in built.items():
-            pack.objects[oid] = WholeObject(kind.value, content, format_entry(kind.value, content, _BUILT_LEVEL))
+            pack.objects[oid] = WholeObject(kind.value, content, format_entry(kind.value, content, is_thorough=True))
         pack.size_bytes = _HEADER.size + sum([len(one.entry) for one in pack.objects.values()]) + pack._length
         return pack
 
@@ -127,6 +125,11 @@ class SmallPack:
         """Objects outside of the pack that some of its own are deltas on."""
         named = {delta.base for delta in self._deltas.values() if isinstance(delta.base, str)}
         return sorted(ObjectId(base) for base in named if base not in self.objects)
+
+    @property
+    def unresolved_bytes(self) -> int:
+        """How large the objects that are deltas say they are. Raises Corrupt."""
+        return sum([made_size(delta.content) for delta in self._deltas.values()])
 
     def resolve(self, bases: Mapping[ObjectId, tuple[str, bytes]]) -> bool:
         """Make whole what stands on `bases`, given as kind and content; whether all objects are whole now."""
@@ -251,10 +254,9 @@ def object_id(object_format: str, kind: str, content: bytes) -> ObjectId:
     return ObjectId(HASHES[object_format](whole, usedforsecurity=False).hexdigest())
 
 
-def format_entry(kind: str, content: bytes, level: int = 1) -> bytes:
-    """An object as a pack holds it, whole; `level` is zlib's."""
+def format_entry(kind: str, content: bytes, *, is_thorough: bool = False) -> bytes:
+    """An object as a pack holds it, whole; `is_thorough` as of `deflate`."""
     size = len(content)
-    level = 0 if kind == "tree" and size <= _STORED_BYTES_MAX else level
     byte = _CODES[kind] << 4 | size & 15
     size >>= 4
     header = bytearray()
@@ -263,10 +265,15 @@ def format_entry(kind: str, content: bytes, level: int = 1) -> bytes:
         byte = size & 0x7F
         size >>= 7
     header.append(byte)
-    if len(content) > _SHORT_BYTES_MAX:
-        return bytes(header) + zlib.compress(content, level)
-    writer = zlib.compressobj(level, zlib.DEFLATED, _SHORT_WINDOW_BITS, _SHORT_MEMORY_LEVEL)
-    return bytes(header) + writer.compress(content) + writer.flush()
+    if kind == "tree" and len(content) <= _STORED_BYTES_MAX:
+        return b"".join(
+            [header, _STORED.pack(_STORED_BEGINNING, len(content), ~len(content)), content, _adler(content)]
+        )
+    return bytes(header) + deflate(content, is_thorough=is_thorough)
+
+
+def _adler(content: bytes) -> bytes:
+    return zlib.adler32(content).to_bytes(4, "big")
 
 
 def checksum_of(object_format: str, data: bytes) -> bytes:

@@ -6,11 +6,12 @@ Source: gitformat-pack(5), index version 2.
 from __future__ import annotations
 
 import struct
-import zlib
 from collections.abc import Mapping
 from functools import cache
 from itertools import accumulate
 from typing import Final
+
+from isal import isal_zlib
 
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.pack_parser import checksum_of
@@ -25,7 +26,7 @@ Placed = tuple[bytes, int, int]
 def write_pack(objects: Mapping[ObjectId, bytes], object_format: str) -> WholePack:
     """A pack of `objects`, each given as its entry, and its index."""
     entries = objects.values()
-    checked = zip(map(zlib.crc32, entries), entries, strict=True)
+    checked = zip(map(isal_zlib.crc32, entries), entries, strict=True)
     return write_checked(dict(zip(map(bytes.fromhex, objects), checked, strict=True)), object_format)
 
 

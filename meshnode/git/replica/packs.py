@@ -281,6 +281,14 @@ def apply_delta(base: bytes, delta: bytes, *, bytes_max: int) -> bytes:
     return bytes(data)
 
 
+def made_size(delta: bytes) -> int:
+    """How large a delta says that its result is. Raises Corrupt."""
+    try:
+        return _size(delta, _size(delta, 0)[1])[0]
+    except IndexError as error:
+        raise Corrupt("delta is cut short") from error
+
+
 def _size(delta: bytes, at: int) -> tuple[int, int]:
     """A length at the beginning of a delta, and where the next thing begins."""
     size = shift = 0
