@@ -62,6 +62,11 @@ class SmallPush(Protocol):
         """Size of the pack, as it came; 0 where no objects come."""
         ...
 
+    @property
+    def stored_bytes(self) -> int:
+        """What its objects take in a round's pack, which has no deltas."""
+        ...
+
     async def stands_firm(self) -> bool:
         """Whether the references of the replica lead, now, to all that the push leaves out. To be asked in the write slot.
 

@@ -62,7 +62,7 @@ class Delta:
     target: GitObject
 
     def packed(self) -> bytes:
-        """As an entry of a pack; of objects below 64 KiB."""
+        """As an entry of a pack; of objects below 16 MiB."""
         old, new = self.base.body, self.target.body
         head = _common(old, new)
         tail = _common(old[head:][::-1], new[head:][::-1])
@@ -89,6 +89,8 @@ def _length(size: int) -> bytes:
 
 
 def _copy(start: int, length: int) -> bytes:
+    if max(start, length) >> 16:
+        return struct.pack("<BI", 0xFF, start) + length.to_bytes(3, "little") if length else b""
     return struct.pack("<BHH", 0xB3, start, length) if length else b""
 
 

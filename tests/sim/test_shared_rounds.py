@@ -21,8 +21,9 @@ from meshnode.engine.ground.activity import BUSY_WRITES
 from meshnode.engine.replica.write_log import Selection
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.pack_admission import PackAdmission
-from meshnode.engine.write.shared_rounds import NeedsGit, SharedRounds, SmallWrite
+from meshnode.engine.write.shared_rounds import ROUND_BYTES_MAX, NeedsGit, SharedRounds, SmallWrite
 from meshnode.engine.write.writer import Request
+from meshnode.git.memory.packs import MemorySmallPush
 from meshnode.ports import Change, RefChange, Scope, WriteResult
 from meshnode.wire.events import event_messages
 from tests.sim.memory_cluster import MAIN, MemoryCluster
@@ -51,6 +52,16 @@ async def begin(cluster: MemoryCluster) -> int:
     await cluster.create("n1", NAME)
     await push(cluster, "n1", NAME, [(MAIN, "", A)])
     return (await cluster.record(NAME)).generation
+
+
+def test_a_round_is_as_large_as_what_it_stores_however_short_the_deltas_were(monkeypatch) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        before = await begin(cluster)
+        monkeypatch.setattr(MemorySmallPush, "stored_bytes", ROUND_BYTES_MAX // 2)
+        await together(cluster, "n1", *([(branch(number), "", oid(number))] for number in range(1, 11)))
+        assert (await cluster.record(NAME)).generation - before in {5, 6}
+
+    play(story)
 
 
 def test_many_pushes_take_few_rounds_and_each_keeps_its_own() -> None:

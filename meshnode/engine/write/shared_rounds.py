@@ -296,16 +296,16 @@ def _choose(waiting: Sequence[SmallWrite], names: _Names, before: Sequence[Small
         if not write.answer.done():
             by_actor.setdefault(write.request.actor, []).append(write)
     room = WRITES_MAX - len(before)
-    size_bytes = sum(write.pack.size_bytes for write in before)
+    size_bytes = sum(write.pack.stored_bytes for write in before)
     chosen: list[SmallWrite] = []
     for write in chain.from_iterable(zip_longest(*by_actor.values())):
         if write is None:
             continue
-        if len(chosen) == room or size_bytes + write.pack.size_bytes > ROUND_BYTES_MAX:
+        if len(chosen) == room or size_bytes + write.pack.stored_bytes > ROUND_BYTES_MAX:
             break
         if names.take(write.names):
             chosen.append(write)
-            size_bytes += write.pack.size_bytes
+            size_bytes += write.pack.stored_bytes
     return chosen
 
 

@@ -97,6 +97,11 @@ class MemorySmallPush:
         """Size of the pack."""
         return len(self.pack.data)
 
+    @property
+    def stored_bytes(self) -> int:
+        """The same: there are no deltas here."""
+        return self.size_bytes
+
     async def stands_firm(self) -> bool:
         """Always: objects lead nowhere here."""
         return True
@@ -110,6 +115,7 @@ class MemoryNamedTips:
     """Whether references name all that the push names."""
     pack_id: str = ""
     size_bytes: int = 0
+    stored_bytes: int = 0
 
     async def stands_firm(self) -> bool:
         """Whether they do so now."""

@@ -31,6 +31,8 @@ _BYTES_PER_ITEM: Final = 16
 two."""
 _BUILT_BYTES_PER_ITEM: Final = 32
 """The same of objects that are deflated: up to 32 KB."""
+_MADE_BYTES_PER_ITEM: Final = 256
+"""The same of what deltas make, which is hashed and deflated quickly: up to 256 KB."""
 _LIKELY_MAX: Final = 8
 """References of a push below which its parents are looked for."""
 _KINDS: Final = {kind.value: kind for kind in ObjectKind}
@@ -126,6 +128,7 @@ class GitSmallPush:
         self._footing: frozenset[str] = frozenset()
         self.pack_id: Final = pack.pack_id
         self.size_bytes: Final = pack.size_bytes
+        self.stored_bytes: Final = sum([len(one.entry) for one in pack.objects.values()])
         self.objects: Final[Mapping[ObjectId, WholeObject]] = pack.objects
 
     @classmethod
@@ -203,6 +206,7 @@ class NamedTips:
 
     pack_id: Final = ""
     size_bytes: Final = 0
+    stored_bytes: Final = 0
 
     def __init__(self, around: Surroundings, tips: Collection[ObjectId]) -> None:
         self._around = around
@@ -236,10 +240,14 @@ async def _complete(around: Surroundings, pack: SmallPack) -> bool:
     if not wanted:
         return False
     try:
+        size_bytes = pack.unresolved_bytes
+        if size_bytes > CONTENT_BYTES_MAX:
+            return False
         found = await around.read(wanted, CONTENT_BYTES_MAX)
     except MeshError:  # too large, damaged, no answer: git says what it is
         return False
-    return pack.resolve({raw.info.oid: (raw.info.kind.value, raw.data) for raw in found if raw is not None})
+    bases = {raw.info.oid: (raw.info.kind.value, raw.data) for raw in found if raw is not None}
+    return await in_background(size_bytes // _MADE_BYTES_PER_ITEM, pack.resolve, bases)
 
 
 def _check(objects: Mapping[ObjectId, WholeObject], hash_bytes: int) -> Brought | None:

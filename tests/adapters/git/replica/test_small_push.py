@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Sequence
+import zlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from random import Random
+from threading import get_ident
 from unittest.mock import patch
 
 import pytest
@@ -16,6 +18,7 @@ from meshnode.core.round import Round, WriteKind
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
+from meshnode.git.replica import pack_parser
 from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, PACK_BYTES_MAX, UNOPENED_MAX, ForeignBases
 from meshnode.git.replica.in_memory_connectivity import ANCESTORS_MAX
 from meshnode.git.replica.pack_parser import format_entry
@@ -277,6 +280,32 @@ async def test_a_file_that_came_as_a_delta_stays_in_memory_for_its_next_edit(rep
     assert recall(edited.oid) is None
     replica.stores.packs.note_written(KEY, [push])
     assert (recall(edited.oid).data, recall(added.oid)) == (edited.body, None)
+
+
+async def long_files(replica: Replica, size_bytes: int) -> Callable[[int], Awaitable[SmallPush | None]]:
+    """Put a long file on the default branch; what reads a push that adds a line to it."""
+    file = make_file(Random(1).randbytes(size_bytes // 2).hex().encode())
+    root = make_tree({**FILES, "a": file})
+    tip = make_commit(FIRST.oid, "long", root)
+    await replica.write(WriteKind.UPDATE, {MAIN: ObjectId(tip.oid)}, [tip, root, file])
+
+    def read(number: int) -> Awaitable[SmallPush | None]:
+        edited = make_file(file.body + b"%d" % number)
+        after = make_tree({**FILES, "a": edited})
+        commit = make_commit(tip.oid, "edit", after)
+        pack = make_pack([commit, after, Delta(file, edited)])
+        return replica.stores.packs.read_small(KEY, RoundId(f"{number}"), pack, [ObjectId(commit.oid)])
+
+    return read
+
+
+async def test_a_long_file_is_made_of_its_delta_beside_the_event_loop(replica: Replica, monkeypatch) -> None:
+    read, threads = await long_files(replica, 500_000), []
+    monkeypatch.setattr(pack_parser, "deflate", lambda data, **_: threads.append(get_ident()) or zlib.compress(data))
+    push = await read(1)
+    assert 250 * push.size_bytes < push.stored_bytes
+    assert threads
+    assert get_ident() not in threads
 
 
 async def test_a_parent_that_is_no_commit_is_left_to_git(replica: Replica) -> None:
