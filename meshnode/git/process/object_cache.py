@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeAlias
 
 from meshnode.base.ids import ObjectId
+from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
 from meshnode.ports import ObjectInfo, ObjectKind, RawObject
 
@@ -28,6 +29,8 @@ OBJECT_BYTES_MAX: Final = 64 << 10
 """A longer content is not kept, but for what is said of it: it would push out hundreds of others."""
 TREE_BYTES_MAX: Final = 4 << 20
 """The same of a tree: the pages of a long directory are asked for one after the other."""
+LONG_BYTES_MAX: Final = 32 << 20
+"""Memory for longer contents that pushes have just made of deltas, the last ones: the next deltas stand on them."""
 ENTRY_BYTES: Final = 500
 """What a name costs beside its own bytes and a content: dictionaries, kind, size, ids."""
 _TAKEN_DOWN: Final = 3
@@ -60,6 +63,9 @@ class ObjectCache:
         self._old: dict[Source, _Known] = {}
         self._young_bytes = 0
         self._gone: list[dict[str, Any]] = []
+        self._long: LruCache[tuple[Source, str], RawObject] = LruCache(
+            LONG_BYTES_MAX, weigh=lambda _, raw: len(raw.data)
+        )
 
     def infos(self, source: Source, names: Sequence[str]) -> list[ObjectInfo | None]:
         """What is known of each name, in order."""
@@ -99,8 +105,8 @@ class ObjectCache:
             if data is not None:
                 return RawObject(info, data)
         elif (old := self._old.get(source)) is None or name not in old.infos:
-            return None
-        return self.contents(source, [name])[0]
+            return self._long.peek((source, name))
+        return self._long.peek((source, name)) or self.contents(source, [name])[0]
 
     def keep(self, source: Source, name: str, info: ObjectInfo, data: bytes | None) -> None:
         """Keep what was read under a name; `data` None: the content was not read."""
@@ -114,14 +120,18 @@ class ObjectCache:
             self._put_data(source, info.oid, data)
 
     def keep_all(self, source: Source, objects: Sequence[RawObject]) -> None:
-        """`keep` for a few objects by their ids."""
+        """`keep` for a few objects by their ids; `content` finds the last long ones too."""
         if source[1] is None:
             return
         self._age()
         infos, contents = self._known(source)
-        new: dict[str, bytes] = {
-            info.oid: data for info, data in objects if info.oid not in contents and _is_short(info, data)
-        }
+        new: dict[str, bytes] = {}
+        for raw in objects:
+            info, data = raw
+            if not _is_short(info, data):
+                self._long.put((source, info.oid), raw)
+            elif info.oid not in contents:
+                new[info.oid] = data
         names: dict[str, ObjectInfo] = {info.oid: info for info, _ in objects if info.oid not in infos}
         infos.update(names)
         contents.update(new)

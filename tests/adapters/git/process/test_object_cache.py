@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from meshnode.base.ids import ObjectId, PartitionId, RepositoryId
 from meshnode.core.round import ReplicaKey
-from meshnode.git.process.object_cache import ENTRY_BYTES, OBJECT_BYTES_MAX, TREE_BYTES_MAX, ObjectCache
+from meshnode.git.process.object_cache import ENTRY_BYTES, LONG_BYTES_MAX, OBJECT_BYTES_MAX, TREE_BYTES_MAX, ObjectCache
 from meshnode.ports import ObjectInfo, ObjectKind, RawObject
 
 KEY = ReplicaKey(PartitionId(1), RepositoryId("0" * 32))
@@ -62,6 +62,16 @@ def test_large_content_is_not_kept_but_what_is_said_of_it() -> None:
     cache.keep(SOURCE, info.oid, info, bytes(info.size))
     assert cache.info(SOURCE, info.oid) == info
     assert cache.content(SOURCE, info.oid) is None
+
+
+def test_the_last_long_files_that_pushes_made_are_kept_and_push_nothing_else_out() -> None:
+    cache, data = ObjectCache(), bytes(LONG_BYTES_MAX // 4)
+    cache.keep(SOURCE, COMMIT.oid, COMMIT, b"abc")
+    files = [RawObject(ObjectInfo(ObjectId(f"{number:040x}"), ObjectKind.BLOB, len(data)), data) for number in range(6)]
+    cache.keep_all(SOURCE, files)
+    assert [cache.content(SOURCE, one.info.oid) for one in files] == [None, None, *files[2:]]
+    assert cache.content(SOURCE, COMMIT.oid) == RawObject(COMMIT, b"abc")
+    assert cache.content((KEY, (1, 2)), files[-1].info.oid) is None
 
 
 def test_trees_may_be_longer_than_other_contents() -> None:
