@@ -34,8 +34,8 @@ OBJECTS_MAX: Final = 200
 loop."""
 CONTENT_BYTES_MAX: Final = 128 << 10
 """Most bytes of a pack's commits, tags and trees together: about 3,400 entries, 1 ms."""
-LEVEL_BYTES_MAX: Final = 128 << 10
-"""Most bytes of the parents' trees at one level: about 3,400 entries, 1 ms."""
+LEVEL_BYTES_MAX: Final = 384 << 10
+"""Most bytes of the parents' trees at one level: about 10,000 entries, 3 ms."""
 ANCESTORS_MAX: Final = 500
 """Most commits that are read below likely references, 2 ms where they are in memory. An amended commit's parent is the first."""
 

@@ -31,6 +31,8 @@ OBJECTS_MAX: Final = 200
 """Most objects in a pack that is parsed here: about 3 ms of work."""
 CONTENT_BYTES_MAX: Final = 1 << 20
 """Most bytes of a pack's objects together, inflated."""
+LONG_BYTES_MAX: Final = 4 << 20
+"""What deltas on objects outside of it may make beyond that, where there is room: lock files and logs are that long."""
 DELTA_BYTES_MAX: Final = 64 << 10
 """Most bytes of a pack's deltas together: each of their steps may be a byte, and takes a turn of the interpreter."""
 _HEADER: Final = Struct(">4sII")
@@ -131,8 +133,14 @@ class SmallPack:
         """How large the objects that are deltas say they are. Raises Corrupt."""
         return sum([made_size(delta.content) for delta in self._deltas.values()])
 
-    def resolve(self, bases: Mapping[ObjectId, tuple[str, bytes]]) -> bool:
-        """Make whole what stands on `bases`, given as kind and content; whether all objects are whole now."""
+    @property
+    def room_bytes(self) -> int:
+        """What is left of `CONTENT_BYTES_MAX`."""
+        return self._room
+
+    def resolve(self, bases: Mapping[ObjectId, tuple[str, bytes]], more_bytes: int = 0) -> bool:
+        """Make whole what stands on `bases`, given as kind and content, with so much more room; whether all objects are whole now."""
+        self._room += more_bytes
         try:
             self._resolve(bases)
         except (_Odd, MeshError):

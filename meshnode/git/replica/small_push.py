@@ -22,7 +22,7 @@ from meshnode.git.replica.foreign_bases import ForeignBases
 from meshnode.git.replica.in_memory_connectivity import Brought, find_footing_of
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tag, is_plain_tree, split_tree
-from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, SmallPack, WholeObject
+from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, LONG_BYTES_MAX, SmallPack, WholeObject
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import Built, CatchUp, ObjectInfo, ObjectKind, Objects, RawObject
 
@@ -33,6 +33,8 @@ _BUILT_BYTES_PER_ITEM: Final = 32
 """The same of objects that are deflated: up to 32 KB."""
 _MADE_BYTES_PER_ITEM: Final = 256
 """The same of what deltas make, which is hashed and deflated quickly: up to 256 KB."""
+_CHECKED_BYTES_MAX: Final = 512 << 10
+"""Most bytes of commits, tags and trees: they are checked on the loop, some 14,000 entries."""
 _LIKELY_MAX: Final = 8
 """References of a push below which its parents are looked for."""
 _KINDS: Final = {kind.value: kind for kind in ObjectKind}
@@ -141,10 +143,12 @@ class GitSmallPush:
         commits: Collection[ObjectId],
         *,
         catch_up: CatchUp | None = None,
+        take_room: Callable[[], bool] = lambda: False,
     ) -> GitSmallPush | None:
         """Read and check a pack; None where git must. Raises InvalidRequest as `SmallPack.parse`.
 
-        It is taken apart before `catch_up`: the round that answered its writer is being applied meanwhile.
+        It is taken apart before `catch_up`: the round that answered its writer is being applied meanwhile. `take_room`: whether
+        it may have the memory of `LONG_BYTES_MAX`.
         """
         if isinstance(data, bytes):
             pack = await in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
@@ -153,7 +157,7 @@ class GitSmallPush:
             pack = await in_background(size_bytes // _BUILT_BYTES_PER_ITEM, SmallPack.of, data, object_format)
         if catch_up is not None:
             await catch_up()
-        if pack is None or not (pack.is_whole or await _complete(around, pack)):
+        if pack is None or not (pack.is_whole or await _complete(around, pack, take_room)):
             return None
         brought = _check(pack.objects, HASH_BYTES[object_format])
         if brought is None or not brought.kinds.keys() >= {*tips} or {*map(brought.kinds.get, commits)} - {"commit"}:
@@ -234,24 +238,27 @@ class NamedTips:
         return references is not None and references.issuperset(self._tips)
 
 
-async def _complete(around: Surroundings, pack: SmallPack) -> bool:
+async def _complete(around: Surroundings, pack: SmallPack, take_room: Callable[[], bool]) -> bool:
     """Get what deltas of the pack stand on from the replica; whether all objects are whole then."""
     wanted = pack.bases
     if not wanted:
         return False
     try:
         size_bytes = pack.unresolved_bytes
-        if size_bytes > CONTENT_BYTES_MAX:
+        more_bytes = 0 if size_bytes <= pack.room_bytes else LONG_BYTES_MAX
+        if more_bytes and not (size_bytes <= more_bytes and take_room()):
             return False
-        found = await around.read(wanted, CONTENT_BYTES_MAX)
+        found = await around.read(wanted, CONTENT_BYTES_MAX + more_bytes)
     except MeshError:  # too large, damaged, no answer: git says what it is
         return False
     bases = {raw.info.oid: (raw.info.kind.value, raw.data) for raw in found if raw is not None}
-    return await in_background(size_bytes // _MADE_BYTES_PER_ITEM, pack.resolve, bases)
+    return await in_background(size_bytes // _MADE_BYTES_PER_ITEM, pack.resolve, bases, more_bytes)
 
 
 def _check(objects: Mapping[ObjectId, WholeObject], hash_bytes: int) -> Brought | None:
     """The objects taken apart; None unless all of them are plain."""
+    if sum([len(one.content) for one in objects.values() if one.kind != "blob"]) > _CHECKED_BYTES_MAX:
+        return None
     kinds: dict[ObjectId, str] = {}
     contents: dict[ObjectId, bytes] = {}
     trees: dict[ObjectId, list[bytes]] = {}

@@ -21,7 +21,8 @@ from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.replica import pack_parser
 from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, PACK_BYTES_MAX, UNOPENED_MAX, ForeignBases
 from meshnode.git.replica.in_memory_connectivity import ANCESTORS_MAX
-from meshnode.git.replica.pack_parser import format_entry
+from meshnode.git.replica.objects import LONG_PUSHES_MAX
+from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, LONG_BYTES_MAX, format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import KINDS
 from meshnode.git.replica.store import open_stores
@@ -306,6 +307,32 @@ async def test_a_long_file_is_made_of_its_delta_beside_the_event_loop(replica: R
     assert 250 * push.size_bytes < push.stored_bytes
     assert threads
     assert get_ident() not in threads
+
+
+async def test_few_pushes_at_a_time_may_edit_a_file_of_megabytes_without_git(replica: Replica) -> None:
+    read = await long_files(replica, CONTENT_BYTES_MAX + 2)
+    with patch.object(replica.objects, "read", side_effect=MeshError("no answer")):
+        assert await read(99) is None, "it keeps no room"
+    taken = [await read(number) is not None for number in range(LONG_PUSHES_MAX + 1)]
+    assert taken == [True] * LONG_PUSHES_MAX + [False]
+    replica.stores.packs.release_small(KEY, RoundId("0"))
+    assert await read(100) is not None
+
+
+async def test_a_longer_file_is_left_to_git_unread(replica: Replica) -> None:
+    read = await long_files(replica, LONG_BYTES_MAX)
+    with patch.object(replica.objects, "read", side_effect=AssertionError):
+        assert await read(1) is None
+
+
+@pytest.mark.parametrize(("files", "is_in_memory"), [(10_000, True), (16_000, False)])
+async def test_a_push_may_change_a_long_directory(replica: Replica, files: int, is_in_memory: bool) -> None:
+    entries = {f"{number:08}": FILES["a"] for number in range(files)}
+    before, after = make_tree(entries), make_tree({**entries, "new": FILES["a"]})
+    tip = make_commit(FIRST.oid, "long", before)
+    await replica.write(WriteKind.UPDATE, {MAIN: ObjectId(tip.oid)}, [tip, before])
+    push = await replica.read(make_commit(tip.oid, "one more", after), Delta(before, after))
+    assert (push is not None) is is_in_memory
 
 
 async def test_a_parent_that_is_no_commit_is_left_to_git(replica: Replica) -> None:
