@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from functools import lru_cache
+from hashlib import sha256
 from typing import Final
+
+from meshnode.base.lru import LruCache
 
 GIT_ATTRIBUTES: Final = b".gitattributes"
 GIT_MODULES: Final = b".gitmodules"
@@ -36,9 +38,8 @@ _UNPRINTABLE: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 _ENTRY: Final = {size: re.compile(rb"([0-7]+ [^\0]+\0.{%d})|.+" % size, re.DOTALL) for size in (20, 32)}
 """What is no entry takes all the rest with it: a search would go through that again for each beginning that it finds."""
 _NAME: Final = re.compile(rb"(40000|100644|100755|120000|160000) ([^\0/]{1,255})\0|.+", re.DOTALL)
-_LISTINGS_KEPT: Final = 512
-_LISTING_BYTES_MAX: Final = 8 << 10
-"""Modes and names of a tree that are remembered as plain or not: most commits change only ids."""
+_LISTINGS: Final[LruCache[bytes, bool]] = LruCache(4_096)
+"""Whether modes and names of a tree are plain, by their digest: most commits change only ids."""
 _USUAL: Final = READ_BY_GIT | {b".gitignore"}
 _CONTROL: Final = re.compile(rb"[\x01-\x1f]")
 _UNCOUNTED: Final = re.compile(rb"\xe2\x80[\x8c-\x8f\xaa-\xae]|\xe2\x81[\xaa-\xaf]|\xef\xbb\xbf")
@@ -89,7 +90,11 @@ def is_plain_tree(entries: Sequence[bytes], hash_bytes: int) -> bool:
     if not entries[-1] or _NOTHING[hash_bytes] in b"".join(entries):
         return False
     listing = b"".join([entry[:-hash_bytes] for entry in entries])
-    return (_recall_listing if len(listing) <= _LISTING_BYTES_MAX else _is_plain_listing)(listing)
+    digest = sha256(listing).digest()
+    is_plain = _LISTINGS.get(digest)
+    if is_plain is None:
+        _LISTINGS.put(digest, is_plain := _is_plain_listing(listing))
+    return is_plain
 
 
 def _is_plain_listing(listing: bytes) -> bool:
@@ -105,9 +110,6 @@ def _is_plain_listing(listing: bytes) -> bool:
         return False
     keys = [name + b"/" if mode == _TREE else name for mode, name in rows]
     return keys == sorted(keys) and _FILES.issuperset(map(mode_of.get, mode_of.keys() & READ_BY_GIT))
-
-
-_recall_listing: Final = lru_cache(_LISTINGS_KEPT)(_is_plain_listing)
 
 
 def is_plain_file(name: bytes, content: bytes) -> bool:
