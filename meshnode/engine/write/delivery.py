@@ -141,7 +141,7 @@ class Delivery:
         writer, key = self._writer, self.key
         first = self.round_id
         line: AbstractAsyncContextManager[None] = nullcontext()
-        is_small = len(edits) + len(deleted) <= SHARED_CHANGES_MAX and not shallow
+        is_small = len(edits) + len(deleted) <= SHARED_CHANGES_MAX
         whole: WholePack | None = None
         if shared is not None and is_small and shared.is_allowed:
             try:
