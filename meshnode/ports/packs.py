@@ -226,7 +226,7 @@ class PackStore(Protocol):
         """Take a whole pack in without git, where it is plain: it brings all of `tips`, git's checks would find nothing in it,
         and references surely lead to what it leaves out. None: ask `open_ingest`, which has the last word.
 
-        Where `data` is b"", or a pack without objects, references name all tips. What was `Built` is checked as a pack is.
+        Where `data` is b"", or a pack without objects, references surely lead to all tips. What was `Built` is checked as a pack is.
         `names`: the references that it changes.
 
         `catch_up` is awaited before anything is asked of the replica's references or objects; what it raises goes to the caller.

@@ -280,12 +280,13 @@ class ApiWrites:
         packs, key = self.writer.replicas.disk.packs, record.key
         await self.writer.replicas.catch_up_with(record)
         tips, commits = new_tips(RefEdit(change.name, None, RefValue(change.new) or None) for change in changes)
-        small = await packs.read_small(key, self.writer.new_round_id(), b"", tips, commits=commits)
+        names = [change.name for change in changes]
+        small = await packs.read_small(key, self.writer.new_round_id(), b"", tips, commits=commits, names=names)
         if small is None:
             raise NeedsGit
         write = SmallWrite(
             pack=small,
-            names=[change.name for change in changes],
+            names=names,
             make_draft=draft,
             request=request,
             on_deciding=lambda: None,

@@ -1,7 +1,8 @@
 """Checks the connectivity of a small push without a git process: what it leads to is in it, or reached by references.
 
     tips -> commits of the pack -> parents: in the pack too, named by a reference, or not far below a likely one
-                                -> trees of the pack -> entries: in the pack too, or in a tree of such a parent
+                                -> trees of the pack -> entries: in the pack too, or in a tree of such a parent,
+                                                        or of a likely reference: a shallow clone sends nothing that one has
 
 The trees of the parents are read level by level, each beside the new tree in its place, so little more is read than what
 changed. Each link must lead to the kind of object that it claims. Whatever an entry of theirs names is reachable; an entry that is as it was there is not even taken apart.
@@ -70,22 +71,31 @@ async def find_footing_of(
     read: Read, brought: Brought, tips: Collection[ObjectId], references: Collection[str], likely: Likely | None = None
 ) -> frozenset[str] | None:
     """`find_footing` for objects that were read already."""
+
+    async def starts() -> list[ObjectId]:
+        return [] if likely is None else [oid for oid in await likely() if oid in references]
+
+    beside: list[ObjectId] | None = None
+    is_thorough = False
     try:
-        for is_thorough in (False, True):
-            links = _Links(brought, is_thorough)
+        while True:  # three times at most
+            links = _Links(brought, is_thorough, {} if beside is None else dict.fromkeys(beside, ""))
             if not links.follow(tips):
                 return None
             footing = {oid for oid in links.parents if oid in references}
             if unnamed := links.parents.keys() - footing:
-                starts = [] if likely is None else [oid for oid in await likely() if oid in references]
-                if (leading := await _find_leading(read, starts, unnamed)) is None:
+                if (leading := await _find_leading(read, await starts(), unnamed)) is None:
                     return None
                 footing |= leading
             if not await links.meet(read):
-                return None
-            if brought.is_checked or links.has_seen_all():
+                if beside is not None or links.parents.keys() >= {*(beside := await starts())}:
+                    return None
+            elif brought.is_checked or links.has_seen_all():
                 return frozenset(footing)
-        return None
+            elif is_thorough:
+                return None
+            else:
+                is_thorough = True
     except MeshError:  # damage, too large, no answer: git says what it is
         return None
 
@@ -162,6 +172,8 @@ class _Links:
     """What the parents' trees name: whether it is a directory, and which."""
     _unlisted: list[set[bytes]] = field(default_factory=list)
     """Entries of such trees that are not in `_reached` yet: most pushes move nothing, and never ask."""
+    _owed: set[tuple[bool, bytes]] = field(default_factory=set)
+    """What new entries name and the pack does not bring; a tree further down may have it."""
     _seen: set[ObjectId] = field(default_factory=set)
 
     def follow(self, tips: Iterable[ObjectId]) -> bool:
@@ -222,7 +234,7 @@ class _Links:
                 if not self._look_into(tree, before, below):
                     return False
             level = below
-        return True
+        return all(self._is_reached(*one) for one in self._owed)
 
     def _look_into(self, tree: ObjectId, before: set[bytes], below: _Level) -> bool:
         """Look at the entries of a tree that are not among those `before`; `below` gains the directories that the pack brings."""
@@ -244,8 +256,8 @@ class _Links:
             if mode == _GITLINK:
                 continue
             if kind is None:
-                if row not in before and not self._is_reached(mode == _TREE, row[-length:]):
-                    return False
+                if row not in before:
+                    self._owed.add((mode == _TREE, row[-length:]))
             elif kind != ("tree" if mode == _TREE else "blob"):
                 return False
             elif kind == "tree" and oid not in self._seen:

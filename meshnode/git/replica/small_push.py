@@ -37,6 +37,7 @@ _CHECKED_BYTES_MAX: Final = 512 << 10
 """Most bytes of commits, tags and trees: they are checked on the loop, some 14,000 entries."""
 _LIKELY_MAX: Final = 8
 """References of a push below which its parents are looked for."""
+_NOTHING: Final = Brought({}, {}, {}, 0, is_checked=True)
 _KINDS: Final = {kind.value: kind for kind in ObjectKind}
 _PARENTS: Final = re.compile(rb"tree [0-9a-f]+\n((?:parent [0-9a-f]+\n)*)")
 
@@ -201,12 +202,13 @@ class GitSmallPush:
         if references is None:
             return False
         footing = await find_footing_of(self._around.read, self._brought, self._tips, references, self._around.likely)
-        self._footing = footing or frozenset()
+        if footing is not None:
+            self._footing = footing
         return footing is not None
 
 
 class NamedTips:
-    """`SmallPush` of a write without objects: references name all that it names. Made by `read`."""
+    """`SmallPush` of a write without objects: references name all that it names, or nearly. Made by `read`."""
 
     pack_id: Final = ""
     size_bytes: Final = 0
@@ -215,6 +217,7 @@ class NamedTips:
     def __init__(self, around: Surroundings, tips: Collection[ObjectId]) -> None:
         self._around = around
         self._tips = tips
+        self._footing: frozenset[str] = frozenset(tips)
 
     @classmethod
     async def read(
@@ -231,11 +234,18 @@ class NamedTips:
         return push if all(raw is not None and raw.info.kind is ObjectKind.COMMIT for raw in found) else None
 
     async def stands_firm(self) -> bool:
-        """Whether references name all of it now."""
+        """Whether references name all of it now, or likely ones lead there in a few steps."""
         if not self._tips:
             return True
         references = await self._around.references()
-        return references is not None and references.issuperset(self._tips)
+        if references is None:
+            return False
+        if not self._footing <= references:
+            footing = await find_footing_of(self._around.read, _NOTHING, self._tips, references, self._around.likely)
+            if footing is None:
+                return False
+            self._footing = footing
+        return True
 
 
 async def _complete(around: Surroundings, pack: SmallPack, take_room: Callable[[], bool]) -> bool:

@@ -20,9 +20,13 @@ NAMES = [b".gitattributes", b".gitmodules", b"a", b"d", b"e"]
 CONTENTS = [b"", b"x" * 3_000, b'[submodule "m"]\n\turl = -u./m\n']
 """Two of them are refused under one of the names each."""
 
-SECOND = make_commit(FIRST.oid, "second", ROOT)
+SIDE_FILE = make_file(b"side")
+SIDE_TREE = make_tree({"a": SIDE_FILE})
+SIDE_ROOT = make_tree({"d": SIDE_TREE, "e": MODULES})
+SECOND = make_commit(FIRST.oid, "second", SIDE_ROOT)
+ON_SIDE = [SECOND, SIDE_ROOT, SIDE_TREE, SIDE_FILE]
 NAMED_FILE, NAMED_TREE, NAMED_TAG = make_file(b"named"), make_tree({"n": make_file(b"a")}), make_tag(FIRST, "named")
-REACHABLE = [FIRST, SECOND, ROOT, *FILES.values(), make_file(b"b"), MODULES, NAMED_FILE, NAMED_TREE, NAMED_TAG]
+REACHABLE = [FIRST, *ON_SIDE, ROOT, *FILES.values(), make_file(b"b"), MODULES, NAMED_FILE, NAMED_TREE, NAMED_TAG]
 LEFT_FILE = make_file(b"left")
 LEFT_TREE = make_tree({"a": LEFT_FILE})
 LEFT = [make_commit(FIRST.oid, "left", LEFT_TREE), LEFT_TREE, LEFT_FILE]
@@ -68,7 +72,7 @@ class Draw:
 async def test_git_takes_whatever_got_in_without_it(replica: Replica, tmp_path) -> None:
     await replica.write(WriteKind.UPDATE, {SIDE: LEFT[0].oid}, LEFT)
     named = {RefName(f"refs/tags/{one.kind}"): one.oid for one in (NAMED_FILE, NAMED_TREE, NAMED_TAG)}
-    await replica.write(WriteKind.UPDATE, {SIDE: SECOND.oid, **named}, [SECOND, NAMED_FILE, NAMED_TREE, NAMED_TAG])
+    await replica.write(WriteKind.UPDATE, {SIDE: SECOND.oid, **named}, [*ON_SIDE, NAMED_FILE, NAMED_TREE, NAMED_TAG])
     judge = tmp_path / "judge"
     git("init", "--quiet", "--bare", "judge", path=tmp_path)
     for one in set(REACHABLE):
@@ -78,7 +82,10 @@ async def test_git_takes_whatever_got_in_without_it(replica: Replica, tmp_path) 
     for _ in range(2_000):
         objects = Draw(chance).objects
         pack = make_pack([one for one in objects if chance.random() < 0.97])
-        if await replica.stores.packs.read_small(KEY, PUSH, pack, [ObjectId(objects[-1].oid)]) is not None:
+        if (
+            await replica.stores.packs.read_small(KEY, PUSH, pack, [ObjectId(objects[-1].oid)], names=[SIDE])
+            is not None
+        ):
             taken[objects[-1].kind] += 1
             git("index-pack", "--strict", "--stdin", path=judge, stdin=pack)
             for file in judge.glob("objects/pack/*"):

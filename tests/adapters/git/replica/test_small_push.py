@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from random import Random
 from threading import get_ident
@@ -151,6 +152,36 @@ async def test_a_push_may_stand_on_the_default_branch_as_it_was_not_long_ago(rep
     assert await replica.read(make_commit(main[0].oid, "too far", root), root, new, names=[SIDE]) is None
     assert await replica.read(make_commit("1" * 40, "nowhere", root), root, new, names=[SIDE]) is None
     assert await replica.read(make_commit(ROOT.oid, "on a tree", root), root, new, names=[SIDE]) is None
+
+
+async def test_a_push_may_leave_out_what_its_branch_has_for_as_long_as_that_is_so(replica: Replica) -> None:
+    """As a shallow clone does when it amends."""
+    kept, new = make_file(b"kept"), make_file(b"new")
+    inside = make_tree({"kept": kept})
+    before = make_tree({**FILES, "e": inside})
+    side = make_commit(FIRST.oid, "side", before)
+    await replica.write(WriteKind.UPDATE, {SIDE: ObjectId(side.oid)}, [side, before, inside, kept])
+    other = make_tree({"new": new})
+    after = make_tree({**FILES, "e": other, "moved-up": kept})
+    amended = (make_commit(FIRST.oid, "amended", after), after, other, new)
+    assert await replica.read(*amended) is None
+    push = await replica.read(*amended, names=[SIDE])
+    assert await push.stands_firm()
+    await line(replica, SIDE, FIRST, 1)
+    assert [await push.stands_firm() for _ in range(2)] == [False, False]
+    assert await replica.read(*amended, names=[SIDE]) is None, "the file is here by chance"
+
+
+async def test_a_write_without_objects_may_go_back_for_as_long_as_its_branch_leads_there(replica: Replica) -> None:
+    side = await line(replica, SIDE, FIRST, 3)
+    read = partial(replica.stores.packs.read_small, KEY, PUSH, b"", [side[0].oid], commits=[side[0].oid])
+    assert await read() is None
+    push = await read(names=[SIDE])
+    await line(replica, SIDE, side[-1], 1)
+    assert await push.stands_firm()
+    await line(replica, SIDE, FIRST, 2)
+    assert [await push.stands_firm() for _ in range(2)] == [False, False]
+    assert await read(names=[SIDE]) is None, "it is here by chance"
 
 
 async def test_a_write_without_objects_may_name_what_references_name(replica: Replica) -> None:
