@@ -16,14 +16,16 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from fnmatch import fnmatchcase
+from hashlib import sha256
 from typing import Final
 
-from meshnode.auth.jwt import JwtEncoder, parse_token, printable
+from meshnode.auth.jwt import JwtEncoder, Unverified, parse_token, printable
 from meshnode.auth.keys import PrivateKey
-from meshnode.auth.registry import APPLICATION_PREFIX, Caller, CallerKind, KeyRegistry
+from meshnode.auth.registry import APPLICATION_PREFIX, Caller, CallerKind, KeyRegistry, KnownKey
 from meshnode.auth.tokens import find_key
 from meshnode.base.errors import Forbidden, InvalidRequest, Unauthenticated
 from meshnode.base.ids import RepositoryName
+from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.repository_names import normalize_text
 from meshnode.core.applications import Role
@@ -37,6 +39,8 @@ SCOPES: Final = frozenset({READ, WRITE})
 LIFETIME_S_MAX: Final = 366 * 86_400
 PATTERN_CHARACTERS_MAX: Final = 255
 USER_CHARACTERS_MAX: Final = 255
+BELIEVED_MAX: Final = 2_048
+"""Tokens that are remembered, some 3 KB each: git sends the same one with every request."""
 SKEW_MS: Final = 120_000
 """Clock difference allowed between issuer and node."""
 
@@ -57,6 +61,15 @@ class User:
         return scope in self.scopes and fnmatchcase(repository, self.repository)
 
 
+@dataclass(frozen=True, slots=True)
+class _Believed:
+    """A token that has passed, and by which key."""
+
+    parsed: Unverified
+    known: KnownKey
+    user: User
+
+
 class UserVerifier:
     """Checks the tokens that HTTP clients bring."""
 
@@ -65,23 +78,34 @@ class UserVerifier:
         self._registry = registry
         self._audiences = audiences
         self._clock = clock
+        self._believed: LruCache[bytes, _Believed] = LruCache(BELIEVED_MAX)
 
     def verify(self, token: str) -> User:
-        """Check a bare token; takes about 30 microseconds.
+        """Check a bare token. Of one that was believed before, only what changes is looked at again: key, role and time.
 
         Raises:
             Unauthenticated: malformed, unknown key, bad signature, not a user's, expired, of another audience.
             Forbidden: the application that vouches may not grant that scope.
         """
-        parsed = parse_token(token)
-        known = find_key(self._registry, parsed.text("iss"), parsed.key_id, self._clock.wall_ms())
+        digest, now_ms = sha256(token.encode(errors="surrogatepass")).digest(), self._clock.wall_ms()
+        believed = self._believed.get(digest)
+        parsed = parse_token(token) if believed is None else believed.parsed
+        known = find_key(self._registry, parsed.text("iss"), parsed.key_id, now_ms)
+        if believed is not None and believed.known == known:
+            parsed.check_validity(now_ms, skew_ms=SKEW_MS, lifetime_ms_max=LIFETIME_S_MAX * 1000)
+            return believed.user
+        user = self._check(parsed, known, now_ms)
+        self._believed.put(digest, _Believed(parsed, known, user))
+        return user
+
+    def _check(self, parsed: Unverified, known: KnownKey, now_ms: int) -> User:
         parsed.verify(known.key)
         if parsed.text("typ") != USER_TYPE:
             raise Unauthenticated("token is not a user token")
         audiences = parsed.audiences()
         if self._audiences.isdisjoint(audiences):
             raise Unauthenticated("token is for another audience", audience=printable(audiences[0]))
-        parsed.check_validity(self._clock.wall_ms(), skew_ms=SKEW_MS, lifetime_ms_max=LIFETIME_S_MAX * 1000)
+        parsed.check_validity(now_ms, skew_ms=SKEW_MS, lifetime_ms_max=LIFETIME_S_MAX * 1000)
         try:
             name = check_user(parsed.text("sub"))
             scopes = check_scopes(parsed.text("scope").split(" "))

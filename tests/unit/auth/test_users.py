@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -11,8 +12,9 @@ from hypothesis import strategies as st
 from meshnode.auth.jwt import parse_token
 from meshnode.auth.users import LIFETIME_S_MAX, UserVerifier, issue_user_token
 from meshnode.base.errors import Forbidden, InvalidRequest, MeshError, Unauthenticated
+from meshnode.core.applications import KeyDrop, Role
 from tests.unit.auth.forge import forge
-from tests.unit.auth.parties import CLUSTER, StillClock, application_signer, key, registry
+from tests.unit.auth.parties import CLUSTER, StillClock, application, application_signer, key, registry
 
 DAY_MS = 86_400_000
 
@@ -71,6 +73,29 @@ def test_token_is_good_until_it_expires() -> None:
     clock.now_ms += 120_000
     with pytest.raises(Unauthenticated, match="expired"):
         users(clock).verify(token)
+
+
+def test_a_token_that_is_remembered_still_ends_with_its_time_its_key_and_its_applications_role() -> None:
+    clock, keys, web = StillClock(), registry(), application("web")
+    verifier, token = UserVerifier(keys, frozenset({CLUSTER}), clock), issue(clock, lifetime_s=86_400)
+    dropped = replace(web, drops=(KeyDrop(web.public_keys[0], clock.now_ms),))
+    for now, reason in (
+        ([], "not known"),
+        ([application("web", Role.READER)], "may not grant"),
+        ([dropped], "not believed"),
+    ):
+        keys.replace([], [web])
+        assert verifier.verify(token) is verifier.verify(token)
+        keys.replace([], now)
+        with pytest.raises(MeshError, match=reason):
+            verifier.verify(token)
+    keys.replace([], [web])
+    verifier.verify(token)
+    with pytest.raises(Unauthenticated, match="signature"):
+        verifier.verify(token.rpartition(".")[0] + "." + issue(clock, user="bob").rpartition(".")[2])
+    clock.now_ms += DAY_MS + 120_000
+    with pytest.raises(Unauthenticated, match="expired"):
+        verifier.verify(token)
 
 
 def test_token_from_the_future_is_refused() -> None:
