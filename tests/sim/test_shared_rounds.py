@@ -331,8 +331,8 @@ def test_an_operation_is_built_on_a_replica_that_has_got_past_the_record_that_it
             return at
 
         writer.records.read = read_slowly
-        at, snapshot = await writer.base(key)
-        assert (at.record.generation, snapshot.refs[branch(1)]) == (before, B)
+        record, snapshot = await writer.base(key)
+        assert (record.generation, snapshot.refs[branch(1)]) == (before, B)
 
     play(story)
 

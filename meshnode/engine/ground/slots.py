@@ -30,6 +30,10 @@ class KeyedLocks:
         """
         return Turn(self._held, key) if self._limits is None else _BoundedTurn(self._held, key, self._limits)
 
+    def is_held(self, key: Hashable) -> bool:
+        """Whether somebody holds the key's lock."""
+        return key in self._held
+
     def waiting(self) -> int:
         """How many hold or wait, over all keys."""
         return sum(1 + len(waiting or ()) for waiting in self._held.values())

@@ -19,6 +19,7 @@ from typing import Final
 
 from meshnode.base.errors import Fenced, InvalidRequest, RefConflict
 from meshnode.base.ids import HEAD, SYMBOLIC, ObjectId, RefValue, symbolic_target
+from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.records import RecordAt
@@ -73,21 +74,13 @@ class ApiOperations:
         record = await self.writer.records.find(target.repository)
         await self.writer.check_may_coordinate(record)
         key = record.key
-        async with own_faults_first(self.writer.replicas, key):  # a workshop borrows the replica's objects
-            return await self._run(target, operation, parts, key, record.object_format)
-
-    async def _run(
-        self,
-        target: Target,
-        operation: OperationRequest,
-        parts: AsyncIterator[FilePart] | None,
-        key: ReplicaKey,
-        object_format: str,
-    ) -> OperationResult:
-        async with self.workshops.open(key, object_format) as workshop:
+        async with (
+            own_faults_first(self.writer.replicas, key),  # a workshop borrows the replica's objects
+            self.workshops.open(key, record.object_format) as workshop,
+        ):
             recipe = await self.recipes.prepare(operation, workshop, parts)
             run = _Run(self, target, key, workshop, recipe)
-            task = self.supervisor.spawn("operation", run.run())
+            task = self.supervisor.spawn("operation", run.run(record))
             try:
                 return await asyncio.shield(task)
             except asyncio.CancelledError:
@@ -119,11 +112,14 @@ class _Run:
         """Whether a round may be on its way, so that this must not be cancelled."""
         return self._delivery is not None and self._delivery.is_deciding
 
-    async def run(self) -> OperationResult:
-        async with self._operations.places.hold((self._key, self._target.ref)):
+    async def run(self, record: Record) -> OperationResult:
+        """`record` was read for this operation; it will do for the first attempt, unless another one writes before."""
+        places, place = self._operations.places, (self._key, self._target.ref)
+        known = None if places.is_held(place) else record
+        async with places.hold(place):
             for attempt in range(1, ATTEMPTS_MAX + 1):
                 try:
-                    return await self._attempt()
+                    return await self._attempt(known if attempt == 1 else None)
                 except (_Moved, Fenced):
                     log.info(
                         "operation_overtaken",
@@ -137,8 +133,8 @@ class _Run:
             attempts=ATTEMPTS_MAX,
         )
 
-    async def _attempt(self) -> OperationResult:
-        at, snapshot = await self._writer.base(self._key)
+    async def _attempt(self, known: Record | None) -> OperationResult:
+        record, snapshot = await self._writer.base(self._key, known)
         done = await self._repetition()
         if done is not None:
             return done
@@ -154,7 +150,7 @@ class _Run:
                 merged=made.merged,
                 stopped_at=made.stopped_at,
             )
-        return await self._write(at, base, made)
+        return await self._write(record, base, made)
 
     def _head(self, snapshot: RefsSnapshot) -> ObjectId | None:
         """What the reference holds. Raises RefConflict where that is not what is expected."""
@@ -168,9 +164,8 @@ class _Run:
             raise InvalidRequest("the reference is symbolic; name the one it leads to", ref=target.ref)
         return None if actual is None else ObjectId(actual)
 
-    async def _write(self, built_at: RecordAt, base: Base, made: Made) -> OperationResult:
-        assert built_at.record is not None
-        delivery = self._delivery = Delivery.to(self._writer, built_at.record)
+    async def _write(self, record: Record, base: Base, made: Made) -> OperationResult:
+        delivery = self._delivery = Delivery.to(self._writer, record)
         target = self._target
         old = None if base.head is None else RefValue(base.head)
         new = None if made.new is None else RefValue(made.new)

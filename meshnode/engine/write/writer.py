@@ -112,16 +112,21 @@ class Writer:
         """Check that enough replicas are consistent for anyone to write. Raises ReadOnly; RepositoryNotFound: deleted."""
         self._check_writable(record, self.membership.partition(record.partition))
 
-    async def base(self, key: ReplicaKey) -> tuple[RecordAt, RefsSnapshot]:
+    async def base(self, key: ReplicaKey, known: Record | None = None) -> tuple[Record, RefsSnapshot]:
         """The record, which exists, and the references a write would be made on now. Raises as `write` does before its draft.
 
-        The caller does not hold the slot: the references may be those of a later round.
+        The caller does not hold the slot: the references may be those of a later round. `known`: a record that was read since
+        the write was asked for, and will do.
         """
-        at = await self.records.read(key)
-        if at.record is None:
-            raise RepositoryNotFound("no such repository", repository=key.repository)
-        await self.check_applied(key, at, may_be_past=True)
-        return at, await self.replicas.disk.reader.snapshot(key)
+        if known is None:
+            at = await self.records.read(key)
+            if at.record is None:
+                raise RepositoryNotFound("no such repository", repository=key.repository)
+            record, partition = at.record, at.partition
+        else:
+            record, partition = known, self.membership.partition(known.partition)
+        await self._check_applied(key, record, partition, may_be_past=True)
+        return record, await self.replicas.disk.reader.snapshot(key)
 
     def shipment(
         self,
@@ -261,11 +266,13 @@ class Writer:
         await self.check_applied(key, at)
         return await self.replicas.disk.reader.snapshot(key)
 
-    async def check_applied(self, key: ReplicaKey, at: RecordAt, *, may_be_past: bool = False) -> None:
+    async def check_applied(self, key: ReplicaKey, at: RecordAt) -> None:
         """Check that this node may lead a write on a record that exists, and have its replica at that generation."""
-        record = at.record
-        assert record is not None
-        self._check_leading(record, at.partition)
+        assert at.record is not None
+        await self._check_applied(key, at.record, at.partition, may_be_past=False)
+
+    async def _check_applied(self, key: ReplicaKey, record: Record, partition: Partition, *, may_be_past: bool) -> None:
+        self._check_leading(record, partition)
         state = await self.replicas.settle(key, record)
         if may_be_past and state is not None and state.generation > record.generation:
             return
