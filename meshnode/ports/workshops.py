@@ -152,6 +152,10 @@ class Workshop(Protocol):
         """A commit of the replica or of this workshop. Raises NotFound."""
         ...
 
+    async def show_replica(self) -> None:
+        """Have the replica's files hold all that it has applied, for whoever reads them past the workshop. Raises ReplicaBehind."""
+        ...
+
     def built(self, tip: ObjectId) -> Built | None:
         """The objects written here that `tip` leads to, where they are few and in memory. They may lean on anything in the replica."""
         ...

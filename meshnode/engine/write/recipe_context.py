@@ -51,6 +51,7 @@ class RecipeContext:
 
     async def resolve(self, base: Base, revision: str, kind: ObjectKind | None = ObjectKind.COMMIT) -> ObjectInfo:
         """What a revision means on the references the operation is built on."""
+        await self.workshop.show_replica()
         return await self.revisions.resolve(base.key, base.snapshot, revision, kind)
 
 

@@ -115,7 +115,7 @@ class Writer:
     async def base(self, key: ReplicaKey, known: Record | None = None) -> tuple[Record, RefsSnapshot]:
         """The record, which exists, and the references a write would be made on now. Raises as `write` does before its draft.
 
-        The caller does not hold the slot: the references may be those of a later round. `known`: a record that was read since
+        The caller does not hold the slot: the references may be those of a later round, and files may be deferred. `known`: a record that was read since
         the write was asked for, and will do.
         """
         if known is None:
@@ -126,7 +126,7 @@ class Writer:
         else:
             record, partition = known, self.membership.partition(known.partition)
         await self._check_applied(key, record, partition, may_be_past=True)
-        return record, await self.replicas.disk.reader.snapshot(key)
+        return record, await self.replicas.disk.reader.references(key)
 
     def shipment(
         self,

@@ -20,7 +20,6 @@ import os
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
-from functools import partial
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, Final
@@ -39,6 +38,7 @@ from meshnode.git.disk.layout import alternates_of, write_skeleton
 from meshnode.git.process.command import Completed, GitCommands
 from meshnode.git.process.failure import failure_of, has_unread
 from meshnode.git.process.queries import PLAIN
+from meshnode.git.replica.applied_objects import read_applied
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.replica_files import ReplicaFiles
@@ -51,6 +51,7 @@ from meshnode.ports import (
     ObjectKind,
     Objects,
     Patches,
+    RawObject,
     TreeAction,
 )
 
@@ -102,12 +103,12 @@ class GitWorkshops:
         """An empty workshop, removed after its end, which nobody waits for."""
         workshop = GitWorkshop(
             commands=self._replicas.commands,
+            replicas=self._replicas,
             objects=self._objects,
+            memory=self._objects.memory(key),
             settings=self._settings,
             key=key,
             object_format=object_format,
-            new_place=partial(self._replicas.new_workshop, key, self._settings.workshops_max),
-            repository=self._replicas.layout.repository(key),
             merging=self._merging,
             patching=self._patching,
             held=HeldObjects(object_format),
@@ -133,12 +134,12 @@ class GitWorkshop:
     """Implements `ports.Workshop`. Does one thing at a time."""
 
     commands: GitCommands
+    replicas: ReplicaFiles
     objects: Objects
+    memory: Callable[[ObjectId], RawObject | None]
     settings: OperationSettings
     key: ReplicaKey
     object_format: str
-    new_place: Callable[[], Path]
-    repository: Path
     merging: Callable[[GitWorkshop], Merges]
     patching: Callable[[GitWorkshop], Patches]
     held: HeldObjects | None
@@ -234,7 +235,9 @@ class GitWorkshop:
         if own is not None:
             found, data = own
         else:
-            (other,) = await self.objects.read(self.key, [oid], bytes_max=OBJECT_BYTES_MAX)
+            other = self.memory(oid)
+            if other is None:
+                (other,) = await read_applied(self.replicas, self.objects, self.key, [oid], OBJECT_BYTES_MAX)
             if other is None:
                 raise NotFound("no such object", oid=oid)
             found, data = other.info.kind, other.data
@@ -242,6 +245,10 @@ class GitWorkshop:
         if found is not kind:
             raise NotFound(f"the object is no {kind.value}", oid=oid, kind=found.value)
         return data
+
+    async def show_replica(self) -> None:
+        """Have the replica's files hold all that it has applied. Raises ReplicaBehind."""
+        await self.replicas.load(self.key)
 
     def built(self, tip: ObjectId) -> Built | None:
         """The new objects that `tip` leads to, where all that was written is in memory."""
@@ -265,6 +272,7 @@ class GitWorkshop:
     async def directory(self) -> Path:
         """The workshop as a repository, with all that was written; it is made now where it is not there. Raises Overloaded."""
         place = self._take_place()
+        await self.show_replica()
         held, self.held = self.held, None
         if held is not None:
             await on_disk(self._make, place, held)
@@ -273,7 +281,10 @@ class GitWorkshop:
     async def source(self) -> Path:
         """Where workers read: the replica, which they have open and warm, until something may have been written here."""
         self._take_place()
-        return self.repository if self.held is not None and not self.held.contents else await self.directory()
+        if self.held is None or self.held.contents:
+            return await self.directory()
+        await self.show_replica()
+        return self._repository
 
     async def git(
         self,
@@ -305,16 +316,20 @@ class GitWorkshop:
         return done
 
     @property
+    def _repository(self) -> Path:
+        return self.replicas.layout.repository(self.key)
+
+    @property
     def _own_objects(self) -> Path:
         return self._take_place() / "objects"
 
     def _take_place(self) -> Path:
         if self.place is None:
-            self.place = self.new_place()
+            self.place = self.replicas.new_workshop(self.key, self.settings.workshops_max)
         return self.place
 
     def _make(self, place: Path, held: HeldObjects) -> None:
-        shared = [*alternates_of(self.repository), self.repository / "objects"]
+        shared = [*alternates_of(self._repository), self._repository / "objects"]
         write_skeleton(place, self.object_format, "".join(f"{objects}\n" for objects in shared))
         write_loose_objects(self._own_objects, self.object_format, held.contents.values())
 

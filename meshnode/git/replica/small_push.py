@@ -18,6 +18,7 @@ from meshnode.base.ids import HEAD, ObjectId, RefName
 from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.git.protocol.advertisement import resolve
+from meshnode.git.replica.applied_objects import read_applied
 from meshnode.git.replica.foreign_bases import ForeignBases
 from meshnode.git.replica.in_memory_connectivity import Brought, find_footing_of
 from meshnode.git.replica.journal import HASH_BYTES
@@ -90,17 +91,9 @@ class ReplicaSurroundings:
                 raise TooLarge("objects are too large to be read here")
         if None in found.values():
             others = [oid for oid, raw in found.items() if raw is None]
-            found.update(zip(others, await self._ask_git(others, bytes_max), strict=True))
+            read = await read_applied(self.replicas, self.objects, self.key, others, bytes_max)
+            found.update(zip(others, read, strict=True))
         return [found[oid] for oid in oids]
-
-    async def _ask_git(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
-        """What is not in memory is mostly old: files that are deferred stay so, unless git misses something."""
-        if self.replicas.is_deferred(self.key):
-            found = await self.objects.read(self.key, oids, bytes_max=bytes_max)
-            if None not in found:
-                return found
-        await self.replicas.load(self.key)
-        return await self.objects.read(self.key, oids, bytes_max=bytes_max)
 
 
 class NoSurroundings:

@@ -13,11 +13,14 @@ import pytest
 from meshnode.base.errors import Corrupt, Overloaded, ReplicaBehind
 from meshnode.base.ids import Generation, RoundId
 from meshnode.base.waits import note_left_alone
-from meshnode.config import PushSettings
+from meshnode.config import OperationSettings, PushSettings
+from meshnode.engine.write.recipe_context import Base, RecipeContext
+from meshnode.git.build.workshop import GitWorkshops
 from meshnode.git.disk import deferred_files, redo_entries
 from meshnode.git.disk.durable import Change
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.process.object_pool import ObjectPool
+from meshnode.git.read.revisions import GitRevisions
 from meshnode.git.replica.description import describe_disk
 from meshnode.git.replica.joined_packs import PACKS, PACKS_MIN, join_packs
 from meshnode.git.replica.objects import GitPackStore
@@ -132,7 +135,27 @@ async def take_a_pack_in(node: Node) -> bool:
     return True
 
 
+async def in_workshop(node: Node, work):
+    pool = ObjectPool(node.replicas.commands, node.replicas.layout)
+    workshops = GitWorkshops(node.replicas, pool, OperationSettings(), merging=None, patching=None)
+    try:
+        async with workshops.open(KEY, "sha1") as workshop:
+            return await work(workshop)
+    finally:
+        await workshops.close()
+        await pool.close()
+
+
+async def resolve_tip(workshop):
+    snapshot = workshop.replicas.snapshots.get(KEY)
+    return await RecipeContext(workshop, GitRevisions(workshop.objects)).resolve(Base(KEY, snapshot, MAIN, None), MAIN)
+
+
 LOOKS = {
+    "workshop's read": lambda node: in_workshop(node, lambda one: one.read_commit(node.tip)),
+    "workshop's git": lambda node: in_workshop(node, lambda one: one.git(["cat-file", "-e", node.tip], what="look")),
+    "workshop's workers": lambda node: in_workshop(node, lambda one: one.source()),
+    "workshop's revision": lambda node: in_workshop(node, resolve_tip),
     "snapshot": lambda node: node.stores.reader.snapshot(KEY),
     "history": lambda node: node.stores.reader.history(KEY, Generation(ALL - 1)),
     "digest": lambda node: node.stores.reader.digest_on_disk(KEY),
@@ -214,6 +237,11 @@ async def test_a_small_push_that_has_git_read_old_objects_leaves_the_files_defer
     finally:
         await pool.close()
     assert stock_refs(node.path)[MAIN] != node.tip
+
+
+async def test_a_workshop_that_reads_old_objects_leaves_the_files_deferred(busy: Node) -> None:
+    assert await in_workshop(busy, lambda one: one.read_commit(busy.on_disk))
+    assert stock_refs(busy.path)[MAIN] == busy.on_disk
 
 
 async def test_a_new_branch_is_written_at_once_and_behind_what_came_before(busy: Node) -> None:
