@@ -19,7 +19,7 @@ CAUGHT_AT: Final = {
     "abort on unknown instead of fencing": 17,
     "answer at a read replica wherever it stands": 84,
     "publish whatever is configured by now": 349,
-    "publish over a fence": 159,
+    "publish over a fence": 257,
     "vote without the base": 6,
     "apply without the base": 6,
     "serve without looking at the disk first": 3,

@@ -36,6 +36,7 @@ from meshnode.ports import Consistency, ConsistencyLevel, Trouble
 LEADING_MS: Final = 1_000
 """How long a node counts as busy with a repository after it began to lead a write."""
 LED_MAX: Final = 10_000
+FOUND_MAX: Final = 1_000
 
 
 @dataclass(kw_only=True)
@@ -52,6 +53,8 @@ class CandidateRouter:
     avoidance: ReadAvoidance = field(init=False)
     _refusals: ReadRefusals = field(init=False)
     _led_ms: LruCache[RepositoryId, int] = field(init=False)
+    _found: LruCache[RepositoryName, tuple[int, Record]] = field(init=False)
+    """Records by which this node leads, and when they were read."""
     _everywhere: tuple[object, bool] = field(default=(None, False), init=False)
     """Whether this node is in each of some partitions."""
 
@@ -59,6 +62,7 @@ class CandidateRouter:
         self.avoidance = ReadAvoidance(clock=self.site.clock, settings=self.settings, ordered=self.membership.avoided)
         self._refusals = ReadRefusals(clock=self.site.clock)
         self._led_ms = LruCache(LED_MAX)
+        self._found = LruCache(FOUND_MAX)
 
     async def read_candidates(self, name: RepositoryName, consistency: Consistency) -> list[NodeId]:
         """Nodes with an eligible replica, this one first.
@@ -93,7 +97,8 @@ class CandidateRouter:
         self._led_ms.put(repository, self.site.clock.monotonic_ms())
 
     def note_refusal(self, name: RepositoryName, node: NodeId, error: MeshError) -> None:
-        """Ask a read replica last for a while that turned a read down because it is still being filled."""
+        """Ask a read replica last for a while that turned a read down because it is still being filled; look anew for who leads."""
+        self._found.drop(name)
         placed = self._last_known_place(name)
         if placed is not None and node in placed.read_replicas:
             self._refusals.note(name, node, error)
@@ -149,12 +154,22 @@ class CandidateRouter:
         But whoever leads a create draws one of its own partitions, so the name's rank is what spreads repositories over the nodes.
         A node that is in every partition has nothing to spread, and saves the hop.
 
+        Where this node came first a moment ago and nobody has refused since, the catalog is not asked: the write reads the record itself.
+
         Raises:
             ReadOnly: none is online.
         """
+        now_ms, own = self.site.clock.monotonic_ms(), self.site.own
+        read_ms, record = self._found.peek(name) or (0, None)
+        if record is not None and now_ms < read_ms + LEADING_MS and record.partition in self.membership.partitions():
+            candidates = self._ranked(name, record)
+            if candidates[:1] == [own]:
+                return candidates
         candidates, record = await self.leaders(name)
-        if record is None and self.is_everywhere():
-            return self.own_first(candidates)
+        if record is None:
+            return self.own_first(candidates) if self.is_everywhere() else candidates
+        if candidates[0] == own:
+            self._found.put(name, (now_ms, record))
         return candidates
 
     def own_first(self, leaders: list[NodeId]) -> list[NodeId]:
@@ -181,16 +196,19 @@ class CandidateRouter:
             record: Record | None = await self.records.find(name)
         except RepositoryNotFound:
             record = None
+        candidates = self._ranked(name, record)
+        if not candidates:
+            raise ReadOnly("no consistent replica is online to lead the write; try again")
+        return candidates, record
+
+    def _ranked(self, name: RepositoryName, record: Record | None) -> list[NodeId]:
         nodes: Iterable[NodeId] = (
             self.membership.nodes()
             if record is None
             else consistent_nodes(record, self.membership.partition(record.partition))
         )
         ranked = sorted(nodes, key=lambda node: leader_rank(name, node))
-        candidates = sorted(self.membership.ordered(ranked), key=self.membership.is_full)
-        if not candidates:
-            raise ReadOnly("no consistent replica is online to lead the write; try again")
-        return candidates, record
+        return sorted(self.membership.ordered(ranked), key=self.membership.is_full)
 
     def _unfilled_last(self, name: RepositoryName, nodes: list[NodeId]) -> list[NodeId]:
         return sorted(nodes, key=lambda node: self._refusals.is_backed_off(name, node))

@@ -14,7 +14,7 @@ from meshnode.core.record import Record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.read_refusals import BACK_OFF_MS, ENTRIES_MAX, LAG_MAX, ReadRefusals
-from meshnode.engine.ground.router import CandidateRouter
+from meshnode.engine.ground.router import LEADING_MS, CandidateRouter
 from meshnode.ports import Consistency, ConsistencyLevel, Trouble
 from tests.unit.auth.parties import StillClock
 from tests.unit.engine.sites import a_site
@@ -178,6 +178,24 @@ async def test_writes_are_led_by_whom_reads_go_round() -> None:
     before = await scene.router.write_candidates(NAME)
     scene.village.spared = {before[0]}
     assert await scene.router.write_candidates(NAME) == before
+
+
+@pytest.mark.parametrize("since", ["a second", "a refusal", "out of service", "partition gone"])
+async def test_a_node_that_has_just_come_first_does_not_ask_the_catalog_again(since: str) -> None:
+    scene = Scene(village=Village(resting={N2, N3}))
+    assert await scene.router.write_candidates(NAME) == [N1]
+    scene.books.record = None
+    assert await scene.router.write_candidates(NAME) == [N1]
+    if since == "a second":
+        scene.clock.now_ms += LEADING_MS
+    elif since == "a refusal":
+        scene.router.note_refusal(NAME, N1, ReplicaBehind("listed"))
+    elif since == "out of service":
+        scene.village.resting = {N1}
+    else:
+        scene.village.is_heard_of = False
+    with pytest.raises(CatalogUnavailable):
+        await scene.router.write_candidates(NAME)
 
 
 async def test_who_leads_the_push_that_creates_a_repository_leads_those_that_follow() -> None:
