@@ -9,14 +9,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import field
+from functools import partial
 from typing import Final
 
 import grpc
 
+from meshnode.auth.jwt import digest, recall_token
 from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.responses import RESPONSE_METADATA, MessageTrace, verify_response
 from meshnode.auth.sessions import Half, Session
-from meshnode.auth.tokens import AUTHORIZATION, BEARER, SignedRequest, TokenSigner
+from meshnode.auth.shared_signatures import SharedSignatures
+from meshnode.auth.tokens import AUTHORIZATION, BEARER, SHARED, SignedRequest, TokenSigner, shared_id
 from meshnode.base.errors import Unauthenticated
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.ports import Clock
@@ -57,8 +60,11 @@ class Trust:
     """Whether reads ask for a session and go under it; for applications."""
     session: Session | None = field(default=None, init=False)
     _offered_ms: int | None = field(default=None, init=False)
+    _sharing: set[str] = field(default_factory=set, init=False)
+    """Methods of which the peer has said that their requests may share a token."""
+    _signatures: SharedSignatures = field(default_factory=SharedSignatures, init=False)
 
-    def sign(
+    async def sign(
         self,
         method: str,
         first: bytes,
@@ -71,6 +77,14 @@ class Trust:
         if is_read and self.session is not None:
             seal, jti = self.session.seal_request(self.signer.issuer, method, first, now_ms=self.clock.wall_ms())
             return SignedRequest(seal, jti, session=self.session), grpc.aio.Metadata(*metadata, (AUTHORIZATION, seal))
+        if method in self._sharing:
+            body_digest = digest(first)
+            shared = await self._signatures.token(method, body_digest, partial(self.signer.shared_token, self.audience))
+            if shared is not None:
+                token, place = shared
+                jti = shared_id(recall_token(token).text("jti"), place)
+                request = SignedRequest(token, jti, body_digest=body_digest, method=method)
+                return request, grpc.aio.Metadata(*metadata, (AUTHORIZATION, f"{SHARED}{place} {token}"))
         if len(audiences) > 1 and self.audience in audiences:
             request = self.signer.common_token(audience=self.audience, audiences=audiences, method=method, body=first)
         else:
@@ -86,6 +100,10 @@ class Trust:
             return None
         self._offered_ms = now_ms
         return Half()
+
+    def share_no_more(self, signed: SignedRequest) -> None:
+        """Sign each request like this one, which was not answered, by itself: another program may have taken the peer's place."""
+        self._sharing.discard(signed.method)
 
     def lose_session(self, signed: SignedRequest) -> None:
         """Have the next read ask for another session than the one `signed` went under."""
@@ -119,6 +137,8 @@ class Trust:
             detail=detail,
             trailing=trailing,
         )
+        if claims.may_share and signed.method:
+            self._sharing.add(signed.method)
         if signed.half is not None and claims.half and self.session is None:
             self.session = signed.half.as_application(claims.half, token=signed.token)
 
@@ -154,6 +174,7 @@ def fail_call(
     try:
         trust.check(signed, error.code(), detail, trailing, request=request, response=response)
     except Unauthenticated:
+        trust.share_no_more(signed)
         if signed.session is not None and error.code() is grpc.StatusCode.UNAUTHENTICATED and response.count == 0:
             trust.lose_session(signed)
             return SessionLost(error.code(), detail, trailing, was_answered=False)

@@ -159,7 +159,7 @@ class SignedChannel:
         is_read: bool,
         audiences: Sequence[str] = (),
     ) -> bytes:
-        signed, all_metadata = self._trust.sign(method, body, metadata, is_read=is_read, audiences=audiences)
+        signed, all_metadata = await self._trust.sign(method, body, metadata, is_read=is_read, audiences=audiences)
         open_call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channel.unary_unary(method)
         try:
             call = open_call(body, timeout=timeout_ms / 1000, metadata=all_metadata)

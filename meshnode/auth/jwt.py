@@ -16,6 +16,7 @@ import binascii
 import json
 from base64 import urlsafe_b64encode
 from collections.abc import Mapping
+from functools import lru_cache
 from hashlib import sha256
 from typing import Any, Final, NoReturn
 
@@ -31,6 +32,7 @@ ALGORITHM: Final = "RS256"
 TOKEN_BYTES_MAX: Final = 8_192
 """Ours are about 700 bytes; gRPC's own limit for all metadata is 8 KiB by default."""
 
+_RECALLED_MAX: Final = 64
 _TO_BASE64: Final = bytes.maketrans(b"-_", b"+/")
 
 Claims = Mapping[str, Any]
@@ -137,6 +139,18 @@ def parse_token(token: str) -> Unverified:
         signed=token[: token.rindex(".")].encode("ascii"),
         signature=parts["signature"],
     )
+
+
+@lru_cache(_RECALLED_MAX)
+def recall_token(token: str) -> Unverified:
+    """`parse_token` for one that may come with several messages."""
+    return parse_token(token)
+
+
+@lru_cache(_RECALLED_MAX)
+def verify_once(token: str, key: PublicKey) -> None:
+    """`Unverified.verify` for such a token; only a signature that was right is remembered."""
+    recall_token(token).verify(key)
 
 
 def check_window(issued_ms: int, expires_ms: int, now_ms: int, skew_ms: int) -> None:

@@ -12,6 +12,7 @@
     the same for several OKs to one caller, whose requests said that they may share a token
       typ     "responses"                           iss, aud, iat as above
       answers for each, the digest of six lines: irt, first, last, count, request_last, request_count
+      shares  true: requests to the same method may share a token too (`auth/tokens.py`)
 
 For a unary call first = last = the body. Rule: both ends agree on how many messages went each way and on those at
 the ends, so a stream that was cut, spliced or answered halfway cannot pass for a complete one; what lies between
@@ -25,7 +26,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from meshnode.auth.jwt import JwtEncoder, Unverified, digest, parse_token, printable
+from meshnode.auth.jwt import JwtEncoder, Unverified, digest, printable, recall_token, verify_once
 from meshnode.auth.keys import PrivateKey
 from meshnode.auth.registry import KeyRegistry
 from meshnode.base.errors import Unauthenticated
@@ -80,6 +81,8 @@ class ResponseClaims:
     request_count: int
     half: str = ""
     """The node's half of the session that the request asked for; "" where there is none."""
+    may_share: bool = False
+    """Whether the node takes a token that stands for several requests like this one."""
 
 
 class ResponseSigner:
@@ -144,7 +147,7 @@ class ResponseSigner:
         """Sign several OKs to one caller, each given as its `answer_digest`."""
         now_s = self._clock.wall_ms() / 1000
         return self._encoder.encode(
-            {"typ": SHARED_TYPE, "iss": self.issuer, "aud": audience, "iat": now_s, "answers": answers}
+            {"typ": SHARED_TYPE, "iss": self.issuer, "aud": audience, "iat": now_s, "answers": answers, "shares": True}
         )
 
 
@@ -178,17 +181,23 @@ def verify_response(
         Unauthenticated: not signed by `expected_issuer`, for another caller, request or status, or messages were
             added, lost or changed on the way.
     """
-    parsed = parse_token(token)
+    parsed = recall_token(token)
     issuer = parsed.text("iss")
     known = registry.find(expected_issuer, parsed.key_id) if issuer == expected_issuer else None
     if known is None:
         raise Unauthenticated(
             "response is not signed by the node that was asked", issuer=printable(issuer), expected=expected_issuer
         )
-    parsed.verify(known.key)
+    verify_once(token, known.key)
     if parsed.text("typ") == SHARED_TYPE and status == "OK":
         _check_shared(parsed, audience, answer_digest(in_reply_to, request, response))
-        return ResponseClaims(issuer=issuer, status=status, count=response.count, request_count=request.count)
+        return ResponseClaims(
+            issuer=issuer,
+            status=status,
+            count=response.count,
+            request_count=request.count,
+            may_share=parsed.claims.get("shares") is True,
+        )
     for claim, expected in (
         ("typ", RESPONSE_TYPE),
         ("aud", audience),

@@ -171,16 +171,20 @@ class SignedStream:
             raise InvalidRequest("stream is closed", method=self._method)
         try:
             first = await self._first_message()
+            self._signed, metadata = await self._trust.sign(
+                self._method, first, self._metadata, is_read=self._may_be_sealed
+            )
         except BaseException:
             await self._break_off()
             raise
+        if self._is_over:
+            raise closed_meanwhile()
         left_ms = self._deadline_ms - self._clock.monotonic_ms()
         if left_ms <= 0:
             await self._break_off()
             raise CallFailed(
                 grpc.StatusCode.DEADLINE_EXCEEDED, "deadline passed before the first message", {}, was_answered=False
             )
-        self._signed, metadata = self._trust.sign(self._method, first, self._metadata, is_read=self._may_be_sealed)
         try:
             self._call = self._open(first, left_ms / 1000, metadata)
         except grpc.aio.UsageError:  # the channel is closed

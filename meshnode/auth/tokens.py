@@ -8,6 +8,10 @@
       session  an application's half of a session, where it wants one for its reads (`auth/sessions.py`)
       shares   true: the OK of a write may share its token with others to this caller
 
+    authorization: Shared <place> <RS256 JWT>       for writes to one method that begin together, where the node has said that it takes that
+      typ     "requests"                            iss, aud, sub, iat, exp, jti as above
+      bodies  each one's `body`. The request is the one at its place, from 0; its id is <jti>.<place>
+
 Rule: nodes name method and body always; applications may leave them out where the settings say so (grpcurl). A
 token of a mutating call is good once; a node's, once at each node that it names. The answer's token is in `auth/responses.py`.
 Source: design in docs/adr/0004-signed-both-ways.md; RFC 7519, RFC 8725.
@@ -21,7 +25,16 @@ from dataclasses import replace
 from secrets import token_bytes
 from typing import Final, Protocol
 
-from meshnode.auth.jwt import JwtEncoder, Unverified, check_window, digest, parse_token, printable
+from meshnode.auth.jwt import (
+    JwtEncoder,
+    Unverified,
+    check_window,
+    digest,
+    parse_token,
+    printable,
+    recall_token,
+    verify_once,
+)
 from meshnode.auth.keys import PrivateKey
 from meshnode.auth.registry import Caller, CallerKind, KeyRegistry, KnownKey
 from meshnode.auth.replay import ReplayCache
@@ -33,6 +46,7 @@ from meshnode.auth.responses import (
     verify_response,
 )
 from meshnode.auth.sessions import SCHEME, Half, KeptSession, Session, SessionTable, parse_sealed
+from meshnode.auth.shared_signatures import DIGESTS_MAX
 from meshnode.base.errors import InvalidRequest, Unauthenticated
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.ports import Clock
@@ -42,6 +56,7 @@ __all__ = [
     "BEARER",
     "LIFETIME_MS",
     "RESPONSE_METADATA",
+    "SHARED",
     "MessageTrace",
     "RequestVerifier",
     "ResponseClaims",
@@ -52,16 +67,20 @@ __all__ = [
     "UnknownKey",
     "VerifiedRequest",
     "replay_window_ms",
+    "shared_id",
     "verify_response",
 ]
 
 AUTHORIZATION: Final = "authorization"
 BEARER: Final = "Bearer "
+SHARED: Final = "Shared "
+SHARED_TYPE: Final = "requests"
 
 LIFETIME_MS: Final = 30_000
 """Life of a request token, and the longest accepted: a stolen one is soon worthless."""
 
 JTI_CHARACTERS_MAX: Final = 128
+_PLACES: Final = {str(place): place for place in range(DIGESTS_MAX)}
 
 
 class TokenPolicy(Protocol):
@@ -95,6 +114,8 @@ class SignedRequest:
     """What it offers to have a session."""
     body_digest: str | None = None
     """What the token says of the first message."""
+    method: str = ""
+    """That of a write whose answer may share its token."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +166,11 @@ class UnknownKey(Unauthenticated):
     """A token names a key that is not in the registry: nobody's, or one that was listed a moment ago."""
 
 
+def shared_id(jti: str, place: int) -> str:
+    """The id of one of the requests that a token stands for."""
+    return f"{jti}.{place}"
+
+
 def replay_window_ms(skew_ms: int) -> int:
     """How long a `ReplayCache` must remember: from first possible use to last possible acceptance."""
     return LIFETIME_MS + 2 * skew_ms
@@ -177,15 +203,7 @@ class TokenSigner:
         `method` is the full method with its leading "/", "" to leave it out; `first_body` None leaves the
         digest out. Only applications may leave something out. `half` asks for a session, `may_share` as of `VerifiedRequest`.
         """
-        now_ms = self._clock.wall_ms()
-        jti = urlsafe_b64encode(token_bytes(16))[:22].decode("ascii")
-        claims: dict[str, object] = {
-            "iss": self.issuer,
-            "aud": audience,
-            "iat": now_ms / 1000,
-            "exp": (now_ms + LIFETIME_MS) / 1000,
-            "jti": jti,
-        }
+        jti, claims = self._begin(audience)
         if method:
             claims["sub"] = method
         body_digest = None if first_body is None else digest(first_body)
@@ -195,7 +213,20 @@ class TokenSigner:
             claims["session"] = half.public
         if may_share:
             claims["shares"] = True
-        return SignedRequest(self._encoder.encode(claims), jti, half=half, body_digest=body_digest)
+        return SignedRequest(
+            self._encoder.encode(claims), jti, half=half, body_digest=body_digest, method=method if may_share else ""
+        )
+
+    def shared_token(self, audience: str, method: str, bodies: Sequence[str]) -> str:
+        """Sign several writes, each given as the digest of its first message."""
+        _, claims = self._begin(audience)
+        return self._encoder.encode({"typ": SHARED_TYPE, **claims, "sub": method, "bodies": bodies})
+
+    def _begin(self, audience: str | Sequence[str]) -> tuple[str, dict[str, object]]:
+        now_ms = self._clock.wall_ms()
+        jti = urlsafe_b64encode(token_bytes(16))[:22].decode("ascii")
+        times = {"iat": now_ms / 1000, "exp": (now_ms + LIFETIME_MS) / 1000}
+        return jti, {"iss": self.issuer, "aud": audience, **times, "jti": jti}
 
     def common_token(self, *, audience: str, audiences: Sequence[str], method: str, body: bytes) -> SignedRequest:
         """The token for one of `audiences`, which all get this very object as their request: it is signed once, for all of them."""
@@ -255,15 +286,16 @@ class RequestVerifier:
             if is_replay_refused:
                 raise Unauthenticated("sessions are for reads; sign this request", method=method)
             return self._check_sealed(authorization, method, body)
+        if authorization.startswith(SHARED):
+            if not is_replay_refused:
+                raise Unauthenticated("only writes share a token; sign this request by itself", method=method)
+            return self._check_shared(authorization, method, body)
         if not authorization.startswith(BEARER):
             raise Unauthenticated("request has no bearer token" if not authorization else "token is not a bearer token")
         token = parse_token(authorization.removeprefix(BEARER))
         known = find_key(self._registry, token.text("iss"), token.key_id, self._clock.wall_ms())
         token.verify(known.key)
-        token.check_validity(self._clock.wall_ms(), skew_ms=self._settings.skew_ms, lifetime_ms_max=LIFETIME_MS)
-        audiences = token.audiences()
-        if self._audiences.isdisjoint(audiences):
-            raise Unauthenticated("token is for another audience", audience=printable(audiences[0]))
+        audiences = self._check_time_and_audience(token)
         verified = VerifiedRequest(
             known.caller,
             self._jti(token),
@@ -279,6 +311,41 @@ class RequestVerifier:
             self._use_up(token, verified)
         elif token.claims.get("session") is not None:
             return self._agree(token, verified, authorization.removeprefix(BEARER))
+        return verified
+
+    def _check_time_and_audience(self, token: Unverified) -> tuple[str, ...]:
+        token.check_validity(self._clock.wall_ms(), skew_ms=self._settings.skew_ms, lifetime_ms_max=LIFETIME_MS)
+        audiences = token.audiences()
+        if self._audiences.isdisjoint(audiences):
+            raise Unauthenticated("token is for another audience", audience=printable(audiences[0]))
+        return audiences
+
+    def _check_shared(self, authorization: str, method: str, body: bytes | None) -> VerifiedRequest:
+        """Check one of the writes that a token stands for, and use its place up."""
+        place, _, text = authorization.removeprefix(SHARED).partition(" ")
+        token = recall_token(text)
+        known = find_key(self._registry, token.text("iss"), token.key_id, self._clock.wall_ms())
+        verify_once(text, known.key)
+        audiences = self._check_time_and_audience(token)
+        if token.text("typ") != SHARED_TYPE:
+            raise Unauthenticated("token is not one of several requests", type=printable(token.claims["typ"]))
+        if token.text("sub") != method:
+            raise Unauthenticated("token is for another method", subject=printable(token.claims["sub"]), method=method)
+        bodies, number = token.claims.get("bodies"), _PLACES.get(place)
+        if (
+            number is None
+            or not isinstance(bodies, list)
+            or number >= len(bodies)
+            or not isinstance(bodies[number], str)
+        ):
+            raise Unauthenticated("token has no request at this place", place=printable(place))
+        jti = shared_id(self._jti(token), number)
+        verified = VerifiedRequest(
+            known.caller, jti, bodies[number], known.key.key_id, audiences=audiences, may_share=True
+        )
+        if body is not None:
+            verified.check_body(body)
+        self._use_up(token, verified)
         return verified
 
     def _check_sealed(self, authorization: str, method: str, body: bytes | None) -> VerifiedRequest:

@@ -22,6 +22,7 @@ from google.protobuf.message import Message
 
 from meshnode.auth.registry import CallerKind
 from meshnode.auth.responses import RESPONSE_METADATA, MessageTrace, ResponseSigner, answer_digest
+from meshnode.auth.shared_signatures import SharedSignatures
 from meshnode.auth.tokens import AUTHORIZATION, UnknownKey, VerifiedRequest
 from meshnode.base.errors import (
     DeadlineExceeded,
@@ -41,7 +42,6 @@ from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone, Contex
 from meshnode.rpc.pipeline.key_search import KeySearch
 from meshnode.rpc.pipeline.method import CallerRole, Kind, Method
 from meshnode.rpc.pipeline.observer import Observer, Served
-from meshnode.rpc.pipeline.shared_signatures import SharedSignatures
 from meshnode.rpc.pipeline.spent_tokens import SpentTokens
 from meshnode.telemetry.access import RequestNotes, taking_notes
 from meshnode.telemetry.logs import bind
@@ -319,7 +319,8 @@ class _Exchange:
         if not verified.may_share or method.kind is not Kind.MUTATOR or method.role is CallerRole.NODE:
             return None
         answer = answer_digest(verified.jti, self.messages.request, self.messages.response)
-        return await pipeline.signatures.token(pipeline.signer, verified.caller.issuer, answer)
+        shared = await pipeline.signatures.token(verified.caller.issuer, answer, pipeline.signer.shared_token)
+        return None if shared is None else shared[0]
 
     def _sign(self, verified: VerifiedRequest, status: Status) -> str:
         request, response = self.messages.request, self.messages.response

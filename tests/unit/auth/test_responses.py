@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -94,7 +95,7 @@ def shared(signer="n2"):
 
 
 def test_each_of_the_answers_under_a_shared_token_is_believed():
-    assert check(shared()) == check(shared(), jti="i") == check(sign())
+    assert check(shared()) == check(shared(), jti="i") == replace(check(sign()), may_share=True)
     check(shared(), jti="k", request=trace(b"other question"), response=trace(b"other"))
 
 
