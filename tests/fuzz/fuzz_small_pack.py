@@ -14,7 +14,7 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tag, is_plain_tree, split_tree
 from meshnode.git.replica.pack_limits import largest_claim
-from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, SmallPack, format_entry
+from meshnode.git.replica.pack_parser import LONG_BYTES_MAX, SmallPack, format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from tests.fuzz.inputs import Draw, damaged
 
@@ -52,8 +52,8 @@ def _check(data: bytes) -> None:
         return
     if pack is None or not pack.resolve({OUTSIDE: ("blob", BASE)}):
         return
-    assert claim <= CONTENT_BYTES_MAX
-    assert sum(len(one.content) for one in pack.objects.values()) <= CONTENT_BYTES_MAX
+    assert claim <= LONG_BYTES_MAX
+    assert sum(len(one.content) for one in pack.objects.values()) <= LONG_BYTES_MAX
     for oid, one in pack.objects.items():
         kind, content = one.kind, one.content
         assert oid == sha1(b"%s %d\0" % (kind.encode(), len(content)) + content).hexdigest()

@@ -48,7 +48,7 @@ GATHER_MS_MAX: Final = 60
 PAUSE_MS_MAX: Final = 4
 """How long a leader with nothing to do waits for the next of them: all who are there wait with it."""
 WAITING_MAX: Final = 1_000
-"""Most writes that wait for one repository; each holds at most `SMALL_BYTES_MAX`, inflated a megabyte, a few of them five."""
+"""Most writes that wait for one repository; each holds at most `SMALL_BYTES_MAX`, and inflated what the store has room for."""
 
 
 class NeedsGit(Exception):

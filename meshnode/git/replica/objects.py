@@ -29,12 +29,11 @@ from meshnode.git.replica.quarantine import open_quarantine, quarantine_environm
 from meshnode.git.replica.receive import GitReceive, check_whole
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.small_push import GitSmallPush, NamedTips, NoSurroundings, ReplicaSurroundings, held_of
+from meshnode.git.replica.small_room import SmallRoom
 from meshnode.ports import Built, CatchUp, Objects, PackIngest, PackReceive, Sender, SmallPush, WholePack
 
 ANCESTRY_MS: Final = 60_000
 """Looking whether a branch is moved forward; the write slot waits for it."""
-LONG_PUSHES_MAX: Final = 16
-"""Small pushes in memory at once that edit long files; each takes up to 15 MiB for a moment. Git takes in the others."""
 _BYTES_PER_ITEM: Final = 1 << 10
 """Bytes that `in_background` counts as one item when a pack is hashed: a megabyte is hashed on the loop."""
 _PLAIN: Final = {"GIT_NO_REPLACE_OBJECTS": "1"}
@@ -53,7 +52,7 @@ class GitPackStore:
         self._push = push
         self._objects = objects
         self._small: dict[tuple[ReplicaKey, RoundId], GitSmallPush] = {}
-        self._long: set[tuple[ReplicaKey, RoundId]] = set()
+        self._room = SmallRoom()
         self._joined: WholePack | None = None
         """What `join` has just made: its checksums need no check."""
         self._foreign = ForeignBases()
@@ -131,22 +130,17 @@ class GitPackStore:
             if catch_up is not None:
                 await catch_up()
             return await NamedTips.read(around, tips, commits)
-        push, take_room = None, partial(self._take_room, key, round_id)
+        push, take_room = None, partial(self._room.take, (key, round_id))
         try:
             push = await GitSmallPush.read(
                 around, data, state.object_format, tips, commits, catch_up=catch_up, take_room=take_room
             )
         finally:
             if push is None:
-                self._long.discard((key, round_id))
+                self._room.release((key, round_id))
             else:
                 self._small[key, round_id] = push
         return push
-
-    def _take_room(self, key: ReplicaKey, round_id: RoundId) -> bool:
-        if len(self._long) < LONG_PUSHES_MAX:
-            self._long.add((key, round_id))
-        return (key, round_id) in self._long
 
     async def read_first(
         self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()
@@ -157,7 +151,7 @@ class GitPackStore:
     def release_small(self, key: ReplicaKey, round_id: RoundId) -> None:
         """Forget a small push. Idempotent."""
         self._small.pop((key, round_id), None)
-        self._long.discard((key, round_id))
+        self._room.release((key, round_id))
 
     def join(self, pushes: Sequence[SmallPush], object_format: str) -> WholePack:
         """One pack of what several small pushes of this store bring."""

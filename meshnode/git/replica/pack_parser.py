@@ -32,7 +32,7 @@ OBJECTS_MAX: Final = 200
 CONTENT_BYTES_MAX: Final = 1 << 20
 """Most bytes of a pack's objects together, inflated."""
 LONG_BYTES_MAX: Final = 4 << 20
-"""What deltas on objects outside of it may make beyond that, where there is room: lock files and logs are that long."""
+"""The same with what its deltas make of objects outside of it: lock files and logs are that long."""
 DELTA_BYTES_MAX: Final = 64 << 10
 """Most bytes of a pack's deltas together: each of their steps may be a byte, and takes a turn of the interpreter."""
 _HEADER: Final = Struct(">4sII")
@@ -62,6 +62,7 @@ class _Delta(NamedTuple):
 
     base: int | ObjectId
     content: bytes
+    made_bytes: int
 
 
 class _Odd(Exception):
@@ -129,18 +130,13 @@ class SmallPack:
         return sorted(ObjectId(base) for base in named if base not in self.objects)
 
     @property
-    def unresolved_bytes(self) -> int:
-        """How large the objects that are deltas say they are. Raises Corrupt."""
-        return sum([made_size(delta.content) for delta in self._deltas.values()])
+    def content_bytes(self) -> int:
+        """How large its objects are together, or say that they will be, with its deltas. Before `resolve`."""
+        return CONTENT_BYTES_MAX - self._room + sum([delta.made_bytes for delta in self._deltas.values()])
 
-    @property
-    def room_bytes(self) -> int:
-        """What is left of `CONTENT_BYTES_MAX`."""
-        return self._room
-
-    def resolve(self, bases: Mapping[ObjectId, tuple[str, bytes]], more_bytes: int = 0) -> bool:
-        """Make whole what stands on `bases`, given as kind and content, with so much more room; whether all objects are whole now."""
-        self._room += more_bytes
+    def resolve(self, bases: Mapping[ObjectId, tuple[str, bytes]]) -> bool:
+        """Make whole what stands on `bases`, given as kind and content; whether all objects are whole now. Once."""
+        self._room += LONG_BYTES_MAX - CONTENT_BYTES_MAX
         try:
             self._resolve(bases)
         except (_Odd, MeshError):
@@ -210,7 +206,7 @@ class SmallPack:
         if base is None:
             self._keep(start, KINDS[code], content, data[start:after])
         else:
-            self._deltas[start] = _Delta(base, content)
+            self._deltas[start] = _Delta(base, content, made_size(content))
         return after
 
     def _keep(self, start: int, kind: str, content: bytes, entry: bytes) -> None:

@@ -137,21 +137,23 @@ class GitSmallPush:
         commits: Collection[ObjectId],
         *,
         catch_up: CatchUp | None = None,
-        take_room: Callable[[], bool] = lambda: False,
+        take_room: Callable[[int], bool] = lambda _: True,
     ) -> GitSmallPush | None:
         """Read and check a pack; None where git must. Raises InvalidRequest as `SmallPack.parse`.
 
         It is taken apart before `catch_up`: the round that answered its writer is being applied meanwhile. `take_room`: whether
-        it may have the memory of `LONG_BYTES_MAX`.
+        its objects may have so many bytes.
         """
         if isinstance(data, bytes):
             pack = await in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
         else:
             size_bytes = sum([len(content) for _, content in data.values()])
             pack = await in_background(size_bytes // _BUILT_BYTES_PER_ITEM, SmallPack.of, data, object_format)
+        if pack is None or (size_bytes := pack.content_bytes) > LONG_BYTES_MAX or not take_room(size_bytes):
+            return None
         if catch_up is not None:
             await catch_up()
-        if pack is None or not (pack.is_whole or await _complete(around, pack, take_room)):
+        if not (pack.is_whole or await _complete(around, pack, size_bytes)):
             return None
         brought = _check(pack.objects, HASH_BYTES[object_format])
         if brought is None or not brought.kinds.keys() >= {*tips} or {*map(brought.kinds.get, commits)} - {"commit"}:
@@ -241,21 +243,17 @@ class NamedTips:
         return True
 
 
-async def _complete(around: Surroundings, pack: SmallPack, take_room: Callable[[], bool]) -> bool:
+async def _complete(around: Surroundings, pack: SmallPack, size_bytes: int) -> bool:
     """Get what deltas of the pack stand on from the replica; whether all objects are whole then."""
     wanted = pack.bases
     if not wanted:
         return False
     try:
-        size_bytes = pack.unresolved_bytes
-        more_bytes = 0 if size_bytes <= pack.room_bytes else LONG_BYTES_MAX
-        if more_bytes and not (size_bytes <= more_bytes and take_room()):
-            return False
-        found = await around.read(wanted, CONTENT_BYTES_MAX + more_bytes)
+        found = await around.read(wanted, size_bytes + CONTENT_BYTES_MAX)
     except MeshError:  # too large, damaged, no answer: git says what it is
         return False
     bases = {raw.info.oid: (raw.info.kind.value, raw.data) for raw in found if raw is not None}
-    return await in_background(size_bytes // _MADE_BYTES_PER_ITEM, pack.resolve, bases, more_bytes)
+    return await in_background(size_bytes // _MADE_BYTES_PER_ITEM, pack.resolve, bases)
 
 
 def _check(objects: Mapping[ObjectId, WholeObject], hash_bytes: int) -> Brought | None:

@@ -19,10 +19,9 @@ from meshnode.core.round import Round, WriteKind
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
-from meshnode.git.replica import pack_parser
+from meshnode.git.replica import pack_parser, small_room
 from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, PACK_BYTES_MAX, UNOPENED_MAX, ForeignBases
 from meshnode.git.replica.in_memory_connectivity import ANCESTORS_MAX
-from meshnode.git.replica.objects import LONG_PUSHES_MAX
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, LONG_BYTES_MAX, format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import KINDS
@@ -340,14 +339,21 @@ async def test_a_long_file_is_made_of_its_delta_beside_the_event_loop(replica: R
     assert get_ident() not in threads
 
 
-async def test_few_pushes_at_a_time_may_edit_a_file_of_megabytes_without_git(replica: Replica) -> None:
+async def test_pushes_may_edit_a_file_of_megabytes_without_git_while_there_is_room(
+    replica: Replica, monkeypatch
+) -> None:
+    monkeypatch.setattr(small_room, "BYTES_MAX", 4 * CONTENT_BYTES_MAX)
     read = await long_files(replica, CONTENT_BYTES_MAX + 2)
     with patch.object(replica.objects, "read", side_effect=MeshError("no answer")):
         assert await read(99) is None, "it keeps no room"
-    taken = [await read(number) is not None for number in range(LONG_PUSHES_MAX + 1)]
-    assert taken == [True] * LONG_PUSHES_MAX + [False]
+    assert [await read(number) is not None for number in range(4)] == [True, True, True, False]
+    zeros = make_file(bytes(CONTENT_BYTES_MAX - 500))
+    root = make_tree({"zeros": zeros})
+    whole = (make_commit(FIRST.oid, "whole", root), root, zeros)
+    assert await replica.read(*whole) is None
+    assert await replica.read(make_commit(FIRST.oid, "short", ROOT)) is not None
     replica.stores.packs.release_small(KEY, RoundId("0"))
-    assert await read(100) is not None
+    assert await replica.read(*whole) is not None
 
 
 async def test_a_longer_file_is_left_to_git_unread(replica: Replica) -> None:
