@@ -6,7 +6,6 @@ Source: git-pack-objects(1), git-cat-file(1).
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Sequence
-from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -130,10 +129,10 @@ class GitPackStore:
             if catch_up is not None:
                 await catch_up()
             return await NamedTips.read(around, tips, commits)
-        push, take_room = None, partial(self._room.take, (key, round_id))
+        push, room = None, (self._room, (key, round_id))
         try:
             push = await GitSmallPush.read(
-                around, data, state.object_format, tips, commits, catch_up=catch_up, take_room=take_room
+                around, data, state.object_format, tips, commits, catch_up=catch_up, room=room
             )
         finally:
             if push is None:

@@ -9,7 +9,7 @@ refuse, and no refusal is made here.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
 from meshnode.base.background import in_background
@@ -25,6 +25,7 @@ from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tag, is_plain_tree, split_tree
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, LONG_BYTES_MAX, SmallPack, WholeObject
 from meshnode.git.replica.replica_files import ReplicaFiles
+from meshnode.git.replica.small_room import SmallRoom
 from meshnode.ports import Built, CatchUp, ObjectInfo, ObjectKind, Objects, RawObject
 
 _BYTES_PER_ITEM: Final = 16
@@ -137,20 +138,21 @@ class GitSmallPush:
         commits: Collection[ObjectId],
         *,
         catch_up: CatchUp | None = None,
-        take_room: Callable[[int], bool] = lambda _: True,
+        room: tuple[SmallRoom, Hashable] | None = None,
     ) -> GitSmallPush | None:
         """Read and check a pack; None where git must. Raises InvalidRequest as `SmallPack.parse`.
 
-        It is taken apart before `catch_up`: the round that answered its writer is being applied meanwhile. `take_room`: whether
-        its objects may have so many bytes.
+        It is taken apart before `catch_up`: the round that answered its writer is being applied meanwhile. `room`: where it takes
+        memory, and as whom.
         """
-        if isinstance(data, bytes):
-            pack = await in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
-        else:
-            size_bytes = sum([len(content) for _, content in data.values()])
-            pack = await in_background(size_bytes // _BUILT_BYTES_PER_ITEM, SmallPack.of, data, object_format)
-        if pack is None or (size_bytes := pack.content_bytes) > LONG_BYTES_MAX or not take_room(size_bytes):
+        pack = await _take_apart(data, object_format)
+        if pack is None or (size_bytes := pack.content_bytes) > LONG_BYTES_MAX:
             return None
+        if room is not None and not room[0].take(room[1], size_bytes):
+            del pack  # it waits as it came
+            pack = await _take_apart(data, object_format) if await room[0].wait_for(room[1], size_bytes) else None
+            if pack is None:
+                return None
         if catch_up is not None:
             await catch_up()
         if not (pack.is_whole or await _complete(around, pack, size_bytes)):
@@ -241,6 +243,13 @@ class NamedTips:
                 return False
             self._footing = footing
         return True
+
+
+def _take_apart(data: bytes | Built, object_format: str) -> Awaitable[SmallPack | None]:
+    if isinstance(data, bytes):
+        return in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
+    size_bytes = sum([len(content) for _, content in data.values()])
+    return in_background(size_bytes // _BUILT_BYTES_PER_ITEM, SmallPack.of, data, object_format)
 
 
 async def _complete(around: Surroundings, pack: SmallPack, size_bytes: int) -> bool:

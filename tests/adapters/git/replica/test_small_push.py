@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
@@ -339,20 +340,28 @@ async def test_a_long_file_is_made_of_its_delta_beside_the_event_loop(replica: R
     assert get_ident() not in threads
 
 
-async def test_pushes_may_edit_a_file_of_megabytes_without_git_while_there_is_room(
-    replica: Replica, monkeypatch
-) -> None:
-    monkeypatch.setattr(small_room, "BYTES_MAX", 4 * CONTENT_BYTES_MAX)
-    read = await long_files(replica, CONTENT_BYTES_MAX + 2)
+async def test_pushes_that_edit_a_file_of_megabytes_wait_for_room(replica: Replica, monkeypatch) -> None:
+    monkeypatch.setattr(small_room, "BYTES_MAX", 3 * CONTENT_BYTES_MAX)
+    read, release = await long_files(replica, CONTENT_BYTES_MAX + 2), partial(replica.stores.packs.release_small, KEY)
     with patch.object(replica.objects, "read", side_effect=MeshError("no answer")):
         assert await read(99) is None, "it keeps no room"
-    assert [await read(number) is not None for number in range(4)] == [True, True, True, False]
+    assert None not in [await read(number) for number in range(2)]
+    gone, given_and_gone, third = (asyncio.ensure_future(read(number)) for number in (2, 3, 4))
+    await asyncio.sleep(0)
+    assert await replica.read(make_commit(FIRST.oid, "short", ROOT)) is not None
+    gone.cancel()
+    await asyncio.wait([gone])
+    assert not given_and_gone.done()
+    release("0")
+    given_and_gone.cancel()
+    assert await third is not None
+    monkeypatch.setattr(small_room, "WAIT_MS", 0)
+    assert await read(5) is None, "git takes it in"
     zeros = make_file(bytes(CONTENT_BYTES_MAX - 500))
     root = make_tree({"zeros": zeros})
     whole = (make_commit(FIRST.oid, "whole", root), root, zeros)
     assert await replica.read(*whole) is None
-    assert await replica.read(make_commit(FIRST.oid, "short", ROOT)) is not None
-    replica.stores.packs.release_small(KEY, RoundId("0"))
+    release("1")
     assert await replica.read(*whole) is not None
 
 
