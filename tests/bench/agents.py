@@ -30,6 +30,7 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=60, rounds=2, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=30, is_thin=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=20, is_thin=True, is_varied=True, rounds=2, aim="told")
+    _compare(bench, writers=32, pushes=12, is_thin=True, is_lifelike=True, rounds=2, aim="told")
     _compare_api(bench, writers=32, writes=12)
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=6, has_own=True, aim="at most 0.5x, then 0.25x")
@@ -100,6 +101,7 @@ def _compare(
     is_roaming: bool = False,
     is_thin: bool = False,
     is_varied: bool = False,
+    is_lifelike: bool = False,
     rounds: int = 4,
 ) -> None:
     """Seconds a push, with all writers at work."""
@@ -109,8 +111,9 @@ def _compare(
     }
     where = f"a {'repository' if has_own else 'branch'} each, {pushes} in a row{', to the nodes by turns' * is_roaming}"
     where += ", edits as deltas" * is_thin + ", references asked for, amends, branches made and deleted" * is_varied
+    where += ", of shallow clones, a file of 200 KB among them" * is_lifelike
     slugs = [
-        f"agents/{writers}-{pushes}{'-own' * has_own}{'-roaming' * is_roaming}/{number}"
+        f"agents/{writers}-{pushes}{'-own' * has_own}{'-roaming' * is_roaming}{'-lifelike' * is_lifelike}/{number}"
         for number in range(writers if has_own else 1)
     ]
     for slug in slugs:
@@ -118,7 +121,10 @@ def _compare(
         bench.baseline.create(slug)
         git("config", "http.receivepack", "true", cwd=bench.baseline.path(slug))
     loads = {
-        way: PushLoad(slugs, writers, is_roaming=is_roaming, is_thin=is_thin, is_varied=is_varied) for way in ports
+        way: PushLoad(
+            slugs, writers, is_roaming=is_roaming, is_thin=is_thin, is_varied=is_varied, is_lifelike=is_lifelike
+        )
+        for way in ports
     }
     for way, load in loads.items():
         load.begin(ports[way])

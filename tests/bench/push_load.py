@@ -17,6 +17,7 @@ from tests.chaos.packs import Delta, GitObject, make_commit, make_file, make_pac
 from tests.e2e.raw import ZERO, pkt
 
 FILE_BYTES: Final = 2_000
+LOG_BYTES: Final = 200_000
 LINE_BYTES: Final = 60
 DIRECTORIES: Final = 10
 FILES: Final = 10
@@ -40,6 +41,8 @@ class _Writer:
     tip: str
     is_thin: bool
     is_varied: bool = False
+    shallow: str = ""
+    """Where the history of its clone ends; such a one edits the log too."""
     requests: list[bytes] = field(default_factory=list)
     _parent: tuple[str, _Files] | None = None
     """The commit before the tip, and its files."""
@@ -65,12 +68,16 @@ class _Writer:
         for _ in range(self.chance.randint(1, CHANGED_MAX)):
             inside, name = self.chance.choice(list(self.files.values())), f"f{self.chance.randrange(FILES)}"
             inside[name] = _edited(inside[name], self.chance) if self.is_thin else make_text(self.chance)
+        if self.shallow:
+            self.files["d0"]["log"] = _edited(self.files["d0"]["log"], self.chance)
         after = self._objects()
         commit = make_commit(parent, f"{self.branch} {self.chance.random()}", after[""])
         changed = [
             Delta(before[path], one) if self.is_thin else one for path, one in after.items() if one != before[path]
         ]
-        self.requests.append(_request(self.path, self.branch, self.tip, commit.oid, [*changed, commit]))
+        self.requests.append(
+            _request(self.path, self.branch, self.tip, commit.oid, [*changed, commit], shallow=self.shallow)
+        )
         self.tip = commit.oid
 
     def _objects(self) -> dict[str, GitObject]:
@@ -91,12 +98,15 @@ class PushLoad:
         is_roaming: bool = False,
         is_thin: bool = False,
         is_varied: bool = False,
+        is_lifelike: bool = False,
     ) -> None:
         """The writers are spread evenly over the repositories. Each keeps to one node, unless it `is_roaming`, as behind a proxy.
 
         `is_thin`: they edit a line of each file and send deltas, as stock git does; else they write files anew.
         `is_varied`: they ask for the references first, as stock git does, and now and then amend, or make or delete a branch.
+        `is_lifelike`: their clones are shallow, each commit edits a long file too, and a name beside it begins with ".git".
         """
+        self._is_lifelike = is_lifelike
         self._is_varied = is_varied
         self._is_thin = is_thin
         self._is_roaming = is_roaming
@@ -115,6 +125,8 @@ class PushLoad:
             f"d{directory}": {f"f{name}": make_text(chance) for name in range(FILES)}
             for directory in range(DIRECTORIES)
         }
+        if self._is_lifelike:
+            files["d0"] |= {"log": make_text(chance, LOG_BYTES), ".git-blame-ignore-revs": make_text(chance)}
         trees = {directory: make_tree(inside) for directory, inside in files.items()}
         root = make_commit(None, "first", make_tree(trees))
         objects = [
@@ -132,9 +144,8 @@ class PushLoad:
         for number in range(self._count):
             slug = self._slugs[number % len(self._slugs)]
             own = {directory: dict(inside) for directory, inside in files.items()}
-            self._writers.append(
-                _Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid, self._is_thin, self._is_varied)
-            )
+            manners = (self._is_thin, self._is_varied, root.oid * self._is_lifelike)
+            self._writers.append(_Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid, *manners))
 
     def prepare(self, pushes: int) -> None:
         """Have every writer make its next requests."""
@@ -177,15 +188,18 @@ class PushLoad:
             self.failures.append(RuntimeError(f"a push was refused: {answer[:300]!r}"))
 
 
-def _request(slug: str, branch: str, old: str, new: str, objects: Sequence[GitObject | Delta]) -> bytes:
-    body = pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000"
+def _request(
+    slug: str, branch: str, old: str, new: str, objects: Sequence[GitObject | Delta], *, shallow: str = ""
+) -> bytes:
+    body = pkt(f"shallow {shallow}") if shallow else b""
+    body += pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000"
     body += b"" if new == ZERO else make_pack(objects)
     return post(f"/{slug}.git/git-receive-pack", TYPE, body)
 
 
-def make_text(chance: Random) -> GitObject:
+def make_text(chance: Random, size_bytes: int = FILE_BYTES) -> GitObject:
     """Text that deflates to about a half."""
-    words = (f"{chance.getrandbits(20):05x}" for _ in range(FILE_BYTES // 6))
+    words = (f"{chance.getrandbits(20):05x}" for _ in range(size_bytes // 6))
     return make_file(" ".join(words).encode())
 
 

@@ -25,7 +25,7 @@ def own_cluster(tmp_path_factory):
         (WRITERS, ("is_roaming",)),
         (WRITERS, ("is_roaming", "is_thin")),
         (2, ("is_roaming", "is_thin")),
-        (2, ("is_roaming", "is_thin", "is_varied")),
+        (2, ("is_roaming", "is_thin", "is_varied", "is_lifelike")),
     ],
     ids=[
         "a branch each",
@@ -33,7 +33,7 @@ def own_cluster(tmp_path_factory):
         "to the nodes by turns",
         "the same as deltas",
         "deltas of writers that meet",
-        "the same with amends, and branches that come and go",
+        "the same with amends, branches that come and go, shallow clones and a long file",
     ],
 )
 def test_a_flood_is_read_at_every_node_at_once_and_after_all_were_killed(own_cluster, tmp_path, repositories, manners):
