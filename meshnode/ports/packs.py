@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from enum import Enum, auto
-from typing import Final, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol, TypeAlias
 
 from meshnode.base.ids import ObjectId, RefName, RoundId
 from meshnode.base.structs import struct
@@ -20,8 +20,19 @@ OBJECTS_UNREACHED: Final = "the push leans on objects that no reference leads to
 
 CatchUp: TypeAlias = Callable[[], Awaitable[None]]
 """Has a replica apply what is published."""
-Built: TypeAlias = Mapping[ObjectId, tuple[ObjectKind, bytes]]
-"""A few objects that this node has made, by ids that it has worked out."""
+
+
+class BuiltObject(NamedTuple):
+    """An object that this node has made."""
+
+    kind: ObjectKind
+    content: bytes
+    is_edit: bool
+    """It is one of several versions, most of which upkeep makes deltas."""
+
+
+Built: TypeAlias = Mapping[ObjectId, BuiltObject]
+"""A few of them, by ids that this node has worked out."""
 
 
 @struct(kw_only=True)

@@ -9,11 +9,11 @@ from meshnode.base.errors import Corrupt
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_checks import split_tree
-from meshnode.git.replica.pack_parser import OBJECTS_MAX, object_id
-from meshnode.ports import Built, ObjectKind
+from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, OBJECTS_MAX, object_id
+from meshnode.ports import Built, BuiltObject, ObjectKind
 
-BYTES_MAX: Final = 120 << 10
-"""Their pack has no deltas, and is still small enough to share a round."""
+BYTES_MAX: Final = CONTENT_BYTES_MAX
+"""As much as a small push may inflate to."""
 _LINKS: Final = (b"tree ", b"parent ", b"object ")
 
 Content = tuple[ObjectKind, bytes]
@@ -27,6 +27,8 @@ class HeldObjects:
         self._hash_bytes = HASH_BYTES[object_format]
         self._size_bytes = 0
         self.contents: Final[dict[ObjectId, Content]] = {}
+        self.edited: Final[set[ObjectId]] = set()
+        """Files that have taken the place of others."""
 
     def add(self, contents: Sequence[Content]) -> list[ObjectId] | None:
         """Hold more; their ids, in order. None, and none of them is held, where there is no room or git has to judge one."""
@@ -44,12 +46,13 @@ class HeldObjects:
     def reached(self, tip: ObjectId) -> Built:
         """Those that `tip` leads to: not what an earlier attempt made, or a later action replaced."""
         length = self._hash_bytes
-        found: dict[ObjectId, Content] = {}
+        found: dict[ObjectId, BuiltObject] = {}
         waiting = [tip] if tip in self.contents else []
         for oid in waiting:
             if oid in found:
                 continue
-            kind, data = found[oid] = self.contents[oid]
+            kind, data = self.contents[oid]
+            found[oid] = BuiltObject(kind, data, kind is ObjectKind.TREE or oid in self.edited)
             if kind is ObjectKind.TREE:
                 links = [row[-length:].hex() for row in split_tree(data, length)]
             elif kind is ObjectKind.BLOB:

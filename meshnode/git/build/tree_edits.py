@@ -59,6 +59,8 @@ class TreeEdits:
         self._read_tree = read_tree
         self._hash_bytes = hash_bytes
         self._root = _Directory({})
+        self.edited: Final[set[ObjectId]] = set()
+        """Contents that have taken the place of others."""
 
     async def start(self, base: ObjectId) -> None:
         """Begin with the tree `base`; without this, with an empty one."""
@@ -115,6 +117,8 @@ class TreeEdits:
         assert parent is not None
         mode = _MODES[action.mode] if action.mode is not None else b"100644" if old is None else old.mode
         parent.entries[path[-1]] = _Entry(mode, action.blob)
+        if old is not None:
+            self.edited.add(action.blob)
 
     async def _move(self, action: TreeAction, path: Sequence[bytes]) -> None:
         source = checked_path(action.source)

@@ -204,6 +204,8 @@ class GitWorkshop:
             await edits.start(base)
         for action in actions:
             await edits.do(action)
+        if self.held is not None:
+            self.held.edited.update(edits.edited)
         return await edits.write(self._write_trees)
 
     async def write_commit(self, commit: NewCommit) -> ObjectId:

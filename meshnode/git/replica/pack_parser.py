@@ -108,8 +108,10 @@ class SmallPack:
     def of(cls, built: Built, object_format: str) -> SmallPack:
         """What `parse` would make of a pack of these objects."""
         pack = cls(b"", object_format)
-        for oid, (kind, content) in built.items():
-            pack.objects[oid] = WholeObject(kind.value, content, format_entry(kind.value, content, is_thorough=True))
+        for oid, (kind, content, is_edit) in built.items():
+            pack.objects[oid] = WholeObject(
+                kind.value, content, format_entry(kind.value, content, is_thorough=not is_edit)
+            )
         pack.size_bytes = _HEADER.size + sum([len(one.entry) for one in pack.objects.values()]) + pack._length
         return pack
 

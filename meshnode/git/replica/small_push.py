@@ -248,7 +248,7 @@ class NamedTips:
 def _take_apart(data: bytes | Built, object_format: str) -> Awaitable[SmallPack | None]:
     if isinstance(data, bytes):
         return in_background(len(data) // _BYTES_PER_ITEM, SmallPack.parse, data, object_format)
-    size_bytes = sum([len(content) for _, content in data.values()])
+    size_bytes = sum([len(one.content) for one in data.values()])
     return in_background(size_bytes // _BUILT_BYTES_PER_ITEM, SmallPack.of, data, object_format)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import inspect
+import zlib
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -11,10 +13,10 @@ import pytest
 
 from meshnode.base.ids import ObjectId
 from meshnode.config import OperationSettings
-from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.git.build.held_objects import BYTES_MAX
 from meshnode.git.build.workshop import GitWorkshop
-from meshnode.git.replica.pack_parser import OBJECTS_MAX
+from meshnode.git.replica.deflating import deflate
+from meshnode.git.replica.pack_parser import OBJECTS_MAX, SmallPack
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.small_push import GitSmallPush, held_of
 from meshnode.ports import ActionKind, NewCommit, NewTag, ObjectKind, Person, TreeAction
@@ -48,7 +50,7 @@ class Work:
         small = built and await GitSmallPush.read(Around(self.site, haves), built, object_format, [tip], [])
         if small:
             pack = write_pack(held_of([small]), object_format).data
-            assert len(pack) == small.size_bytes <= SMALL_BYTES_MAX
+            assert len(pack) == small.size_bytes
         else:
             pack = b"".join([piece async for piece in self.workshop.pack(tip, haves)])
         assert bool(small) == (not list(self.site.incoming.iterdir()))
@@ -114,6 +116,15 @@ async def test_a_parent_that_the_others_may_lack_travels(tmp_path: Path) -> None
     async with at_work(tmp_path) as work:
         tip = await work.commit([work.site.id_of("topic/one")], (b"new", b"new"))
         assert not await work.is_packed_in_memory(tip, [work.main])
+
+
+async def test_a_new_file_is_stored_as_small_as_git_would_and_an_edit_quickly(tmp_path: Path) -> None:
+    text = inspect.getsource(inspect).encode()
+    async with at_work(tmp_path) as work:
+        tip = await work.commit([work.main], (b"file", text + b"edit"), (b"new", text))
+        stored = {one.content: one.entry for one in SmallPack.of(work.workshop.built(tip), "sha1").objects.values()}
+    assert stored[text].endswith(zlib.compress(text))
+    assert stored[text + b"edit"].endswith(deflate(text + b"edit"))
 
 
 async def test_what_was_built_is_checked_as_a_push_is(tmp_path: Path) -> None:
