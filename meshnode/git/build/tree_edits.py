@@ -8,7 +8,9 @@ Source: git's tree.c (`base_name_compare`), gitrepository-layout(5) "objects", g
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import field
 from typing import Final, TypeVar
 
 from meshnode.base.errors import Corrupt, InvalidRequest, NotFound, RefConflict
@@ -26,6 +28,8 @@ INLINE_ENTRIES_MAX: Final = 4_000
 """Directories with fewer entries are edited on the event loop: about 1 us an entry."""
 TREE_ENTRY_BYTES: Final = 36
 _TREE: Final = b"40000"
+_ROW: Final = {size: re.compile(rb"0*([1-7][0-7]* ([^\0]*)\0.{%d})|.+" % size, re.DOTALL) for size in (20, 32)}
+"""What is no entry takes all the rest with it."""
 _FILES: Final = {b"100644", b"100755", b"120000", b"100664"}
 _MODES: Final = {FileMode.REGULAR: b"100644", FileMode.EXECUTABLE: b"100755", FileMode.SYMLINK: b"120000"}
 
@@ -48,8 +52,18 @@ class _Entry:
 class _Directory:
     """A directory that was read; `oid` is set when it is written, and stays "" where it holds no files."""
 
-    entries: dict[bytes, _Entry]
+    rows: dict[bytes, bytes] = field(default_factory=dict)
+    """Names that no action has asked for, with their entries as they stand in a tree."""
+    entries: dict[bytes, _Entry] = field(default_factory=dict)
+    """The others."""
     oid: ObjectId = ObjectId("")
+
+    def find(self, name: bytes) -> _Entry | None:
+        """What has a name; it is among `entries` from now on."""
+        if (row := self.rows.pop(name, None)) is not None:
+            head, _, oid = row.partition(b"\0")
+            self.entries[name] = _Entry(head.partition(b" ")[0], ObjectId(oid.hex()))
+        return self.entries.get(name)
 
 
 class TreeEdits:
@@ -58,7 +72,7 @@ class TreeEdits:
     def __init__(self, read_tree: ReadTree, hash_bytes: int) -> None:
         self._read_tree = read_tree
         self._hash_bytes = hash_bytes
-        self._root = _Directory({})
+        self._root = _Directory()
         self.edited: Final[set[ObjectId]] = set()
         """Contents that have taken the place of others."""
 
@@ -91,7 +105,7 @@ class TreeEdits:
                 raise InvalidRequest("the tree is too deep", depth_max=LEVELS_MAX)
             levels.append(below)
         for level in reversed(levels):
-            contents = [await _in_background(format_tree, one.entries, size=len(one.entries)) for one in level]
+            contents = [await _in_background(_format_tree, one, size=len(one.rows) + len(one.entries)) for one in level]
             kept = [at for at, content in enumerate(contents) if content or level[at] is self._root]
             oids = await write_trees([contents[at] for at in kept])
             for at, oid in zip(kept, oids, strict=True):
@@ -104,7 +118,7 @@ class TreeEdits:
         if action.blob is None:
             raise InvalidRequest("the action needs a content", path=shown(action.path))
         parent = await self._parent(path, is_made=action.kind is not ActionKind.UPDATE)
-        old = None if parent is None else parent.entries.get(path[-1])
+        old = None if parent is None else parent.find(path[-1])
         if old is not None and _is_empty(old):
             old = None
         if action.kind is ActionKind.CREATE and old is not None:
@@ -125,7 +139,7 @@ class TreeEdits:
         if path[: len(source)] == source:
             raise InvalidRequest("a path cannot be moved to itself or below itself", path=shown(action.path))
         holder = await self._parent(source, is_made=False)
-        entry = None if holder is None else holder.entries.get(source[-1])
+        entry = None if holder is None else holder.find(source[-1])
         if holder is None or entry is None or _is_empty(entry):
             raise NotFound("no such path", path=shown(action.source))
         _check_expected(action, action.source, entry)
@@ -133,7 +147,7 @@ class TreeEdits:
             raise InvalidRequest("only a file can get another content or mode", path=shown(action.source))
         parent = await self._parent(path, is_made=True)
         assert parent is not None
-        there = parent.entries.get(path[-1])
+        there = parent.find(path[-1])
         if there is not None and not _is_empty(there):
             raise RefConflict("the path exists already", path=shown(action.path))
         del holder.entries[source[-1]]
@@ -143,7 +157,7 @@ class TreeEdits:
 
     async def _delete(self, action: TreeAction, path: Sequence[bytes]) -> None:
         parent = await self._parent(path, is_made=False)
-        entry = None if parent is None else parent.entries.get(path[-1])
+        entry = None if parent is None else parent.find(path[-1])
         if parent is None or entry is None or _is_empty(entry):
             raise NotFound("no such path", path=shown(action.path))
         if entry.mode == _TREE and not action.is_recursive:
@@ -153,7 +167,7 @@ class TreeEdits:
 
     async def _chmod(self, action: TreeAction, path: Sequence[bytes]) -> None:
         parent = await self._parent(path, is_made=False)
-        entry = None if parent is None else parent.entries.get(path[-1])
+        entry = None if parent is None else parent.find(path[-1])
         if entry is None:
             raise NotFound("no such file", path=shown(action.path))
         if action.mode not in {FileMode.REGULAR, FileMode.EXECUTABLE} or entry.mode not in _FILES - {b"120000"}:
@@ -167,11 +181,11 @@ class TreeEdits:
         """The directory that `path` lies in; where it is missing it is made, or the answer is None."""
         directory = self._root
         for at, name in enumerate(path[:-1], start=1):
-            entry = directory.entries.get(name)
+            entry = directory.find(name)
             if entry is None:
                 if not is_made:
                     return None
-                entry = directory.entries[name] = _Entry(_TREE, ObjectId(""), _Directory({}))
+                entry = directory.entries[name] = _Entry(_TREE, ObjectId(""), _Directory())
             elif entry.mode != _TREE:
                 if not is_made:
                     return None
@@ -199,32 +213,22 @@ def checked_path(path: bytes) -> list[bytes]:
     return segments
 
 
-def parse_tree(data: bytes, hash_bytes: int) -> dict[bytes, _Entry]:
-    """The entries of a tree. Raises Corrupt."""
-    entries: dict[bytes, _Entry] = {}
-    at = 0
-    while at < len(data):
-        space = data.find(b" ", at)
-        end = data.find(b"\0", space)
-        after = end + 1 + hash_bytes
-        if not at < space < end or after > len(data):
-            raise Corrupt("a tree is cut short")
-        mode = data[at:space].lstrip(b"0")
-        entries[data[space + 1 : end]] = _Entry(mode, ObjectId(data[end + 1 : after].hex()))
-        at = after
-    return entries
+def parse_tree(data: bytes, hash_bytes: int) -> dict[bytes, bytes]:
+    """The entries of a tree by their names, without zeros before their modes. Raises Corrupt."""
+    found = _ROW[hash_bytes].findall(data)
+    if found and not found[-1][0]:
+        raise Corrupt("a tree is cut short")
+    return {name: row for row, name in found}
 
 
-def format_tree(entries: dict[bytes, _Entry]) -> bytes:
+def _format_tree(directory: _Directory) -> bytes:
     """A tree's content, in git's order; directories that turned out empty are left out."""
-    lines: list[tuple[bytes, bytes]] = []
-    for name, entry in entries.items():
-        oid = entry.oid if entry.directory is None else entry.directory.oid
-        if oid:
-            line = b"%b %b\0%b" % (entry.mode, name, bytes.fromhex(oid))
-            lines.append((name + b"/" if entry.mode == _TREE else name, line))
-    lines.sort()
-    return b"".join(line for _, line in lines)
+    rows = dict(directory.rows)
+    for name, entry in directory.entries.items():
+        if oid := entry.oid if entry.directory is None else entry.directory.oid:
+            rows[name] = b"%b %b\0%b" % (entry.mode, name, bytes.fromhex(oid))
+    ordered = {name + b"/" if row.startswith(b"40000 ") else name: row for name, row in rows.items()}
+    return b"".join([ordered[key] for key in sorted(ordered)])
 
 
 def shown(path: bytes) -> str:
@@ -247,7 +251,7 @@ def _is_empty(entry: _Entry) -> bool:
     waiting = [entry]
     while waiting:
         one = waiting.pop()
-        if one.directory is None:
+        if one.directory is None or one.directory.rows:
             return False
         waiting.extend(one.directory.entries.values())
     return True

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
 from meshnode.base.ids import ObjectId
 from meshnode.git.build.tree_edits import DEPTH_MAX, TreeEdits, checked_path, parse_tree
+from meshnode.git.replica.object_checks import is_plain_tree, split_tree
 from meshnode.ports import ActionKind, FileMode, TreeAction
 
 BLOBS = [ObjectId(f"{number:040x}") for number in range(1, 5)]
@@ -36,13 +37,15 @@ class Trees:
 
     def files(self, oid: ObjectId, prefix: bytes = b"") -> Files:
         found: Files = {}
-        for name, entry in parse_tree(self.by_id[oid], 20).items():
-            if entry.mode == b"40000":
-                below = self.files(entry.oid, prefix + name + b"/")
+        assert is_plain_tree(split_tree(self.by_id[oid], 20), 20)
+        for name, row in parse_tree(self.by_id[oid], 20).items():
+            mode, inside = row.partition(b" ")[0], ObjectId(row[-20:].hex())
+            if mode == b"40000":
+                below = self.files(inside, prefix + name + b"/")
                 assert below, "an empty directory was written"
                 found |= below
             else:
-                found[prefix + name] = (entry.mode, entry.oid)
+                found[prefix + name] = (mode, inside)
         return found
 
 
@@ -137,6 +140,13 @@ def test_edits_do_what_a_flat_map_of_files_does(first: list[TreeAction], second:
             assert trees.files(base) == files
 
     asyncio.run(scenario())
+
+
+async def test_a_tree_of_an_old_program_is_written_as_git_does_today() -> None:
+    trees, raw = Trees(), bytes.fromhex(BLOBS[0])
+    (odd,) = await trees.write([b"040000 a\0" + raw + b"100644 a.b\0" + raw])
+    new = await edited(trees, odd, [TreeAction(kind=ActionKind.PUT, path=b"a0", blob=BLOBS[0])])
+    assert trees.by_id[new] == raw.join([b"100644 a.b\0", b"40000 a\0", b"100644 a0\0", b""])
 
 
 @pytest.mark.parametrize("harm", [lambda data: data[:-1], lambda data: b" " + data, lambda data: data + b"1"])
