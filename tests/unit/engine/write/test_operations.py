@@ -2,23 +2,50 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
+import asyncio
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from meshnode.base.errors import Fenced, MeshError
+from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.write.operations import _Moved, _Run
-from tests.unit.wire.samples import KEY
+from meshnode.engine.write.shared_rounds import NeedsGit
+from tests.unit.wire.samples import KEY, some_record
 
 
 @pytest.mark.parametrize("overtaken", [_Moved(), Fenced("somebody was faster")])
 async def test_an_operation_that_is_overtaken_after_its_caller_left_ends(overtaken):
-    operations = SimpleNamespace(writer=None, places=SimpleNamespace(hold=lambda _: nullcontext()))
+    operations = SimpleNamespace(writer=None, places=KeyedLocks())
     run = _Run(operations, SimpleNamespace(ref="refs/heads/main"), KEY, None, None)
     run._attempt = AsyncMock(side_effect=overtaken)
     run.is_abandoned = True
     with pytest.raises(MeshError):
-        await run.run()
+        await run.run(some_record())
     assert run._attempt.await_count == 1
+
+
+async def test_git_packs_nothing_for_an_operation_whose_caller_left():
+    workshop, delivery = Mock(), Mock(share=AsyncMock(side_effect=NeedsGit))
+    run = _Run(Mock(), Mock(), KEY, workshop, None)
+    run.is_abandoned = True
+    with pytest.raises(_Moved):
+        await run._deliver(delivery, Mock(), Mock(), [], None)
+    workshop.pack.assert_not_called()
+
+
+async def test_only_a_first_attempt_that_waited_for_nobody_goes_by_the_record_that_it_came_with():
+    operations, record = SimpleNamespace(writer=None, places=KeyedLocks()), some_record()
+    first, second = (_Run(operations, SimpleNamespace(ref="refs/heads/main"), KEY, None, None) for _ in range(2))
+    asked = []
+
+    async def attempt(known):
+        asked.append(known)
+        await asyncio.sleep(0)
+        if len(asked) == 1:
+            raise _Moved
+
+    first._attempt = second._attempt = attempt
+    await asyncio.gather(first.run(record), second.run(record))
+    assert asked == [record, None, None]
