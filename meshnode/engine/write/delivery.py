@@ -42,6 +42,7 @@ from meshnode.ports import (
     PackIngest,
     RefsSnapshot,
     Sender,
+    SmallPush,
     StageChunk,
     StageFix,
     WholePack,
@@ -183,16 +184,48 @@ class Delivery:
         deleted: Sequence[RefName] = (),
     ) -> WriteResult | None:
         """Write together with others, where that is allowed. Raises NeedsGit: nothing was done, and `run` may follow; else as `run`."""
-        writer = self._writer
-        writer.peers.begin_write(self.key.repository)
+        writer, packs, key = self._writer, self._writer.replicas.disk.packs, self.key
+        names = [*(edit.name for edit in edits), *deleted]
+
+        async def draft(at: RecordAt, snapshot: RefsSnapshot) -> Draft | None:
+            if not isinstance(data, bytes) and 0 < at.config.input_bytes_max < small.size_bytes:
+                raise NeedsGit  # which makes deltas of it
+            check_input_size(at.config, small.size_bytes)
+            return await make_draft(at, snapshot, small.size_bytes > 0)
+
+        writer.peers.begin_write(key.repository)
         try:
-            async with own_faults_first(writer.replicas, self.key):
-                return await self._share(shared, data, edits, make_draft, make_request, deleted=deleted)
+            async with own_faults_first(writer.replicas, key):
+                small = await self._read_small(data, edits, names)
+                write = SmallWrite(
+                    pack=small,
+                    names=names,
+                    make_draft=draft,
+                    request=await make_request(),
+                    on_deciding=self._on_deciding,
+                    since_ms=writer.site.clock.monotonic_ms(),
+                )
+                return await shared.write(key, write)
         except NeedsGit:
             self.is_deciding = False  # it may have been sent with others once, and been overtaken
             raise
         finally:
-            writer.peers.end_write(self.key.repository)
+            packs.release_small(key, self.round_id)
+            writer.peers.end_write(key.repository)
+
+    async def _read_small(self, data: bytes | Built, edits: Sequence[RefEdit], names: Sequence[RefName]) -> SmallPush:
+        """What comes, checked in memory. Raises NeedsGit, PackRefused."""
+        tips, commits = new_tips(edits)
+        try:
+            small = await self._writer.replicas.disk.packs.read_small(
+                self.key, self.round_id, data, tips, commits=commits, names=names, catch_up=self._catch_up
+            )
+        except InvalidRequest as error:
+            raise PackRefused(error.message, **error.fields) from error
+        if small is None:
+            raise NeedsGit
+        self.pack_id = small.pack_id
+        return small
 
     async def _catch_up(self) -> None:
         """What comes may lean on what the last write brought, and that is applied a moment after its answer."""
@@ -211,48 +244,6 @@ class Delivery:
             return None
         self.pack_id, self._size_bytes = small.pack_id, small.size_bytes
         return packs.join([small], self._object_format)
-
-    async def _share(
-        self,
-        shared: SharedRounds,
-        data: bytes | Built,
-        edits: Sequence[RefEdit],
-        make_draft: MakeDeliveryDraft,
-        make_request: Callable[[], Awaitable[Request]],
-        *,
-        deleted: Sequence[RefName],
-    ) -> WriteResult | None:
-        writer, packs = self._writer, self._writer.replicas.disk.packs
-        tips, commits = new_tips(edits)
-        names = [*(edit.name for edit in edits), *deleted]
-        try:
-            small = await packs.read_small(
-                self.key, self.round_id, data, tips, commits=commits, names=names, catch_up=self._catch_up
-            )
-        except InvalidRequest as error:
-            raise PackRefused(error.message, **error.fields) from error
-        if small is None:
-            raise NeedsGit
-        self.pack_id = small.pack_id
-
-        async def draft(at: RecordAt, snapshot: RefsSnapshot) -> Draft | None:
-            if not isinstance(data, bytes) and 0 < at.config.input_bytes_max < small.size_bytes:
-                raise NeedsGit  # which makes deltas of it
-            check_input_size(at.config, small.size_bytes)
-            return await make_draft(at, snapshot, small.size_bytes > 0)
-
-        try:
-            write = SmallWrite(
-                pack=small,
-                names=names,
-                make_draft=draft,
-                request=await make_request(),
-                on_deciding=self._on_deciding,
-                since_ms=writer.site.clock.monotonic_ms(),
-            )
-            return await shared.write(self.key, write)
-        finally:
-            packs.release_small(self.key, self.round_id)
 
     async def _try(
         self,
