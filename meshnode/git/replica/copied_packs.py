@@ -17,8 +17,7 @@ from typing import Final
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import write_file
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.pack_parser import HASHES, checksum_of
-from meshnode.git.replica.pack_writer import Placed, format_header, format_index
+from meshnode.git.replica.pack_format import HASHES, Placed, checksum_of, format_header, format_index
 from meshnode.git.replica.packs import PACK_HEADER_BYTES, open_pack_of
 
 OBJECTS_MAX: Final = 100_000

@@ -11,7 +11,6 @@ Source: gitformat-pack(5).
 
 from __future__ import annotations
 
-import hashlib
 import zlib
 from collections.abc import Mapping
 from struct import Struct
@@ -24,6 +23,7 @@ from meshnode.base.ids import ObjectId
 from meshnode.base.structs import struct
 from meshnode.git.replica.deflating import deflate
 from meshnode.git.replica.journal import HASH_BYTES
+from meshnode.git.replica.pack_format import HASHES, checksum_of, format_entry_header
 from meshnode.git.replica.packs import KINDS, OFS_DELTA, REF_DELTA, SIZE_BITS_MAX, apply_delta, made_size
 from meshnode.ports import Built
 
@@ -44,7 +44,6 @@ _STORED_BYTES_MAX: Final = 512
 _STORED: Final = Struct("<3sHh")
 _STORED_BEGINNING: Final = b"\x78\x01\x01"
 """A zlib stream, and its only block, which is not deflated (RFC 1950, RFC 1951)."""
-HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
 _CODES: Final = {kind: code for code, kind in KINDS.items()}
 
 
@@ -262,26 +261,13 @@ def object_id(object_format: str, kind: str, content: bytes) -> ObjectId:
 
 def format_entry(kind: str, content: bytes, *, is_thorough: bool = False) -> bytes:
     """An object as a pack holds it, whole; `is_thorough` as of `deflate`."""
-    size = len(content)
-    byte = _CODES[kind] << 4 | size & 15
-    size >>= 4
-    header = bytearray()
-    while size:
-        header.append(byte | 0x80)
-        byte = size & 0x7F
-        size >>= 7
-    header.append(byte)
+    header = format_entry_header(_CODES[kind], len(content))
     if kind == "tree" and len(content) <= _STORED_BYTES_MAX:
         return b"".join(
             [header, _STORED.pack(_STORED_BEGINNING, len(content), ~len(content)), content, _adler(content)]
         )
-    return bytes(header) + deflate(content, is_thorough=is_thorough)
+    return header + deflate(content, is_thorough=is_thorough)
 
 
 def _adler(content: bytes) -> bytes:
     return zlib.adler32(content).to_bytes(4, "big")
-
-
-def checksum_of(object_format: str, data: bytes) -> bytes:
-    """The hash that ids, packs and indexes of this format have."""
-    return HASHES[object_format](data, usedforsecurity=False).digest()

@@ -1,26 +1,16 @@
-"""Makes one pack and its index out of objects in memory.
-
-Source: gitformat-pack(5), index version 2.
-"""
+"""Makes one pack and its index out of objects in memory."""
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Mapping
 from functools import cache
 from itertools import accumulate
-from typing import Final
 
 from isal import isal_zlib
 
 from meshnode.base.ids import ObjectId
-from meshnode.git.replica.pack_parser import checksum_of
+from meshnode.git.replica.pack_format import checksum_of, format_header, format_index
 from meshnode.ports import PackFix, WholePack
-
-_FANOUT: Final = struct.Struct(">256I")
-
-Placed = tuple[bytes, int, int]
-"""An object's raw id, the checksum of its entry, and where that begins."""
 
 
 def write_pack(objects: Mapping[ObjectId, bytes], object_format: str) -> WholePack:
@@ -47,26 +37,3 @@ def write_checked(objects: Mapping[bytes, tuple[int, bytes]], object_format: str
 def empty_pack(object_format: str) -> bytes:
     """The pack that git sends with references to what is there already."""
     return write_pack({}, object_format).data
-
-
-def format_header(objects: int) -> bytes:
-    """What a pack of so many objects begins with."""
-    return struct.pack(">4sII", b"PACK", 2, objects)
-
-
-def format_index(places: list[Placed], trailer: bytes, object_format: str) -> bytes:
-    """The index of a pack below 2 GiB that ends with `trailer`; `places` are in the order of their ids."""
-    names, checksums, offsets = zip(*places, strict=True) if places else ((), (), ())
-    counts = [0] * 256
-    for name in names:
-        counts[name[0]] += 1
-    body = b"".join(
-        (
-            b"\377tOc\0\0\0\2",
-            _FANOUT.pack(*accumulate(counts)),
-            *names,
-            struct.pack(f">{2 * len(places)}I", *checksums, *offsets),
-            trailer,
-        )
-    )
-    return body + checksum_of(object_format, body)
