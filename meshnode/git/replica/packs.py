@@ -34,6 +34,8 @@ _NAMES: Final = _FANOUT + 1024
 _START_BYTES: Final = 4
 """Bytes that may say where a copy in a delta begins; three more say how long it is."""
 _COPY_DEFAULT: Final = 0x10000
+_VIEWED_MIN: Final = 4_096
+"""A longer piece of a base is copied only once, into the result."""
 SIZE_BITS_MAX: Final = 63
 """Most bits of a length that is written seven bits a byte: a number of a megabyte would take minutes to put
 together."""
@@ -48,7 +50,7 @@ _CHAIN_MAX: Final = 10_000
 """Longest chain of deltas that is followed: git makes none beyond 4,095, so a longer one is a loop."""
 
 
-class _Entry(NamedTuple):
+class Entry(NamedTuple):
     """One object as a pack holds it."""
 
     kind: int
@@ -56,6 +58,8 @@ class _Entry(NamedTuple):
     """Bytes of the data once it is inflated."""
     place: int
     """Where the deflated data begins."""
+    base: int | None
+    """Where the entry begins that it is a delta on; None too where the pack lacks that."""
 
 
 class PackFile:
@@ -65,6 +69,8 @@ class PackFile:
         self._pack = pack
         self._index = index
         self._hash_bytes = hash_bytes
+        self.end: Final = len(pack) - hash_bytes
+        """Where the last entry ends."""
         self.count: Final[int] = struct.unpack_from(">I", index, _FANOUT + 255 * 4)[0]
         if len(index) < _NAMES + self.count * (hash_bytes + 8) + 2 * hash_bytes:
             raise Corrupt("pack index is cut short", bytes=len(index))
@@ -92,7 +98,7 @@ class PackFile:
     def read_whole(self, start: int, *, bytes_max: int) -> tuple[str, bytes]:
         """Kind and content of the entry that begins there. Raises as `read`; Corrupt too: it is a delta."""
         try:
-            entry = self._entry(start)
+            entry = self.entry_at(start)
             return KINDS[entry.kind], self._inflate(entry, bytes_max)
         except LookupError as error:
             raise Corrupt("pack has no whole entry there", offset=start) from error
@@ -144,7 +150,7 @@ class PackFile:
     def largest_among(self, offsets: array[int], *, stored_bytes_min: int) -> int:
         """The largest inflated size of the entries that take so much of the pack; `offsets` are all, in order."""
         spans = pairwise(chain(offsets, [len(self._pack)]))
-        return max((self._entry(start).size for start, end in spans if end - start >= stored_bytes_min), default=0)
+        return max((self.entry_at(start).size for start, end in spans if end - start >= stored_bytes_min), default=0)
 
     def bases(self, offsets: array[int]) -> array[int]:
         """For each of all `offsets`, the number among them of what it is a delta on; -1 for a whole object."""
@@ -163,31 +169,28 @@ class PackFile:
                 found[number] = bisect_left(offsets, base)
         return found
 
-    def _chain(self, oid: ObjectId) -> list[_Entry]:
+    def _chain(self, oid: ObjectId) -> list[Entry]:
         """The entry of an object, and of what it is a delta on, down to a whole one; nothing where one is not here."""
         offset = self._offset_of(bytes.fromhex(oid))
-        entries: list[_Entry] = []
+        entries: list[Entry] = []
         while offset is not None and len(entries) < _CHAIN_MAX:
-            entry = self._entry(offset)
-            if entry.kind in KINDS:
-                return [*entries, entry]
-            if entry.kind == OFS_DELTA:
-                distance, place = self._base_distance(entry.place, offset)
-                offset -= distance
-            elif entry.kind == REF_DELTA:
-                place = entry.place + self._hash_bytes
-                offset = self._offset_of(self._pack[entry.place : place])
-            else:
-                break
-            entries.append(_Entry(entry.kind, entry.size, place))
+            entries.append(self.entry_at(offset))
+            if entries[-1].kind in KINDS:
+                return entries
+            offset = entries[-1].base
         if offset is None:
             return []
         raise Corrupt("pack has a damaged entry", oid=oid)
 
-    def _entry(self, offset: int) -> _Entry:
-        """The entry at `offset`. Raises Corrupt: it lies outside the pack."""
-        if not PACK_HEADER_BYTES <= offset < len(self._pack):
-            raise Corrupt("pack has an entry outside of it", offset=offset)
+    def between(self, start: int, end: int) -> bytes:
+        """A part of the pack."""
+        return self._pack[start:end]
+
+    def entry_at(self, start: int) -> Entry:
+        """The entry that begins there. Raises Corrupt: it lies outside the pack, or is of no kind."""
+        if not PACK_HEADER_BYTES <= start < len(self._pack):
+            raise Corrupt("pack has an entry outside of it", offset=start)
+        offset = start
         byte = self._pack[offset]
         kind, size, shift = byte >> 4 & 7, byte & 15, 4
         while byte & 0x80:
@@ -195,9 +198,17 @@ class PackFile:
             byte = self._pack[offset]
             size |= (byte & 0x7F) << shift
             shift += 7
-        return _Entry(kind, size, offset + 1)
+        if kind in KINDS:
+            return Entry(kind, size, offset + 1, None)
+        if kind == OFS_DELTA:
+            distance, place = self._base_distance(offset + 1, start)
+            return Entry(kind, size, place, start - distance)
+        if kind != REF_DELTA:
+            raise Corrupt("pack has a damaged entry", offset=start)
+        place = offset + 1 + self._hash_bytes
+        return Entry(kind, size, place, self._offset_of(self._pack[offset + 1 : place]))
 
-    def _inflate(self, entry: _Entry, bytes_max: int) -> bytes:
+    def _inflate(self, entry: Entry, bytes_max: int) -> bytes:
         if entry.size > bytes_max:
             raise TooLarge("object is too large to be read here", size_bytes=entry.size, bytes_max=bytes_max)
         reader = zlib.decompressobj()
@@ -257,8 +268,9 @@ def apply_delta(base: bytes, delta: bytes, *, bytes_max: int) -> bytes:
         size, at = _size(delta, at)
         if size > bytes_max:
             raise TooLarge("object is too large to be read here", size_bytes=size, bytes_max=bytes_max)
-        data = bytearray()
-        while at < len(delta) and len(data) <= size:
+        pieces: list[bytes | memoryview] = []
+        view, made = memoryview(base), 0
+        while at < len(delta) and made <= size:
             code = delta[at]
             at += 1
             if code & 0x80:
@@ -270,15 +282,17 @@ def apply_delta(base: bytes, delta: bytes, *, bytes_max: int) -> bytes:
                         else:
                             length |= delta[at] << 8 * (bit - _START_BYTES)
                         at += 1
-                data += base[start : start + (length or _COPY_DEFAULT)]
+                length = length or _COPY_DEFAULT
+                pieces.append((view if length >= _VIEWED_MIN else base)[start : start + length])
             else:
-                data += delta[at : at + code]
+                pieces.append(delta[at : at + code])
                 at += code
+            made += len(pieces[-1])
     except IndexError as error:
         raise Corrupt("delta is cut short") from error
-    if (len(base), len(data)) != (base_size, size):
+    if (len(base), made) != (base_size, size):
         raise Corrupt("delta does not fit", size_bytes=size)
-    return bytes(data)
+    return b"".join(pieces)
 
 
 def made_size(delta: bytes) -> int:
