@@ -130,6 +130,7 @@ def _compare(
         load.begin(ports[way])
     pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
     spent: list[float] = []
+    spent_in_all: list[float] = []
 
     def run(way: str, _: int) -> float:
         load = loads[way]
@@ -140,11 +141,14 @@ def _compare(
             assert not load.failures, load.failures[0]
             spent.append((processor_s(pids) - before) / load.sent)
         _wait_for_housekeeping(bench, quiet_s=0.2 if way == "http-backend" else REST_S)
+        if way != "http-backend":
+            spent_in_all.append((processor_s(pids) - before) / load.sent)
         return seconds
 
     ours, other = interleave({way: partial(run, way) for way in ports}, rounds=bench.rounds(rounds))
     told = "; ".join(f"{way}: {loads[way].told()}" for way in ports)
     note = f"{told}; {1000 * statistics.median(spent):.1f} ms of processor time on all nodes"
+    note += f", {1000 * statistics.mean(spent_in_all):.1f} ms until they have come to rest"
     bench.table.add(Row(f"a small push of {writers} writers, {where}", ours, other, aim, note))
 
 
