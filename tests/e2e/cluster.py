@@ -23,6 +23,7 @@ from typing import Any
 from meshnode.cli.blueprint import make_cluster_files, plan_local_cluster
 from meshnode.cli.layout import Layout, write_cluster_file
 from meshnode.cli.moved_directory import sqlite_url
+from meshnode.git.replica.prepared_packs import MODULE as VERSIONS
 from tests.e2e.command import ROOT, run_command, run_program
 from tests.e2e.raw import send
 from tests.e2e.waiting import wait_until
@@ -258,7 +259,7 @@ class Cluster:
         return [
             line
             for pid, line in descendants(root)
-            if "git" in line.split(" ")[0] and not _is_idle_reader(line) and is_running(pid)
+            if ("git" in line.split(" ")[0] or VERSIONS in line) and not _is_idle_reader(line) and is_running(pid)
         ]
 
     def wait_quiet(self, *, deadline_s: float = 30) -> None:

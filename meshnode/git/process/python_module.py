@@ -2,25 +2,34 @@
 
 from __future__ import annotations
 
+import ctypes
 import os
+import signal
 import subprocess
 import sys
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 _HOME: Final = str(Path(__file__).parents[3])
 """Where this package lies: what is started is this very program, whatever else is installed."""
+_PR_SET_PDEATHSIG: Final = 1
 
 
-def start_module(name: str) -> subprocess.Popen[bytes]:
+def start_module(name: str, *args: str, environment: Mapping[str, str] | None = None) -> subprocess.Popen[bytes]:
     """Start `python -m <name>` with pipes, in a session of its own. Raises OSError."""
     paths = os.pathsep.join(filter(None, [_HOME, os.environ.get("PYTHONPATH")]))
     return subprocess.Popen(
-        [sys.executable, "-P", "-m", name],
+        [sys.executable, "-P", "-m", name, *args],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         bufsize=0,
         start_new_session=True,
-        env={**os.environ, "PYTHONPATH": paths, "GRPC_ENABLE_FORK_SUPPORT": "0"},
+        env={**os.environ, **(environment or {}), "PYTHONPATH": paths, "GRPC_ENABLE_FORK_SUPPORT": "0"},
     )
+
+
+def end_with_parent() -> None:
+    """Have this process killed when the thread that started it ends."""
+    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)

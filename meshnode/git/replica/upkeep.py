@@ -3,7 +3,8 @@
     pack-objects --stdin-packs -> new pack, synced -> every object of the old ones is in it? -> it takes their place
                                                                                                 (`exchange.py`)
 
-Where no deltas are to be looked for (`delta_search.py`), the new pack is mostly made without git (`copied_packs.py`).
+Where no deltas are to be looked for (`delta_search.py`), the new pack is mostly made without git (`copied_packs.py`). Where megabytes are
+to be searched, a process of this program finds most deltas first (`prepared_packs.py`).
 
 Rules: what is removed was proven to be elsewhere, object by object, on disk; nothing is dropped for being unreachable
 (forks, and pushes under way, may lean on it); the pack of a round in the journal stays, which may be half applied and is
@@ -21,10 +22,9 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import AsyncIterator, Collection, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from heapq import merge
 from pathlib import Path
 from typing import Final
 
@@ -32,14 +32,14 @@ from meshnode.base.errors import Corrupt, MeshError, ReplicaBehind, RepositoryNo
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts, size_of
 from meshnode.git.disk import durable
-from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk, remove_tree
 from meshnode.git.replica.copied_packs import BYTES_MAX, OBJECTS_MAX, copy_packs
-from meshnode.git.replica.delta_search import DeltaSearch
+from meshnode.git.replica.delta_search import WINDOW, DeltaSearch
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
 from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.journal import HASH_BYTES, read_journal
-from meshnode.git.replica.packs import pack_names
+from meshnode.git.replica.pack_directory import files_in, first_missing, graph_of, list_packs, names_in, touch_graph
+from meshnode.git.replica.prepared_packs import is_worth_preparing, prepare_packs
 from meshnode.git.replica.refs import has_loose, pack_loose
 from meshnode.git.replica.removal import tidy_after_upkeep
 from meshnode.git.replica.replica_files import ReplicaFiles
@@ -59,11 +59,6 @@ LOOSE_BYTES: Final = 4_096
 """What a loose reference takes of a disk."""
 LOOSE_PER_STEP: Final = 5_000
 """Files that are removed while writes wait."""
-_INDEXES_AT_ONCE: Final = 64
-"""Indexes that are open together while a new pack is held against them."""
-_MAGIC: Final = b"\377tOc\0\0\0\2"
-_COUNT_AT: Final = 8 + 255 * 4
-_NAMES_AT: Final = 8 + 256 * 4
 _CONFIG: Final = ("core.fsync=pack,pack-metadata,commit-graph", "pack.threads=1", "pack.writeReverseIndex=false")
 
 
@@ -81,7 +76,7 @@ class GitUpkeep:
         """The replica's own packs."""
         if await self._replicas.load_state(key) is None:
             raise RepositoryNotFound("replica is not on this node", repository=key.repository)
-        return await on_disk(_list_packs, self._replicas.layout.packs(key))
+        return await on_disk(list_packs, self._replicas.layout.packs(key))
 
     async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         """Make one pack of several."""
@@ -97,7 +92,7 @@ class GitUpkeep:
         names = {pack.name for pack in packs if pack.objects}
         async with self._replicas.lock(key):
             await on_disk(end_exchanges, git_dir, self._places)
-        before = _names_in(await on_disk(_files_in, directory))
+        before = names_in(await on_disk(files_in, directory))
         if not names <= before:
             return UpkeepReport(packs_before=len(before), packs_after=len(before), note="the packs changed meanwhile")
         self._count += 1
@@ -110,9 +105,13 @@ class GitUpkeep:
                 is_all = names == before and state.fork_parent is None and not self._replicas.is_deferred(key)
                 made = ""
                 if is_all and sum(pack.objects for pack in packs) >= BITMAP_OBJECTS_MIN:
-                    made = await self._pack_with_bitmap(key, place, window, is_urgent=is_urgent)
+                    made = await self._pack_with_bitmap(key, place, packs, window, is_urgent=is_urgent)
                 if not made and not window and _may_be_copied(packs):
                     made = await on_disk(copy_packs, objects / "pack", sorted(names), place, state.object_format)
+                if not made and window == WINDOW and is_worth_preparing(packs):
+                    made = await self._pack_prepared(
+                        key, place, sorted(names), state.object_format, is_urgent=is_urgent
+                    )
                 made = made or await self._pack(key, place, objects, sorted(names), window, is_urgent=is_urgent)
                 self._search.note(key, packs, await on_disk(os.path.getsize, place / f"{made}.pack"))
                 old = await self._put_in_place(key, place, made, sorted(names - {made}), state.object_format)
@@ -120,7 +119,7 @@ class GitUpkeep:
             self._places.discard(place)
             async with self._replicas.lock(key):
                 await on_disk(end_exchange, place)
-        after = _names_in(await on_disk(_files_in, directory))
+        after = names_in(await on_disk(files_in, directory))
         return UpkeepReport(packs_before=len(before), packs_after=len(after), removed=len(old))
 
     async def _try(
@@ -171,7 +170,7 @@ class GitUpkeep:
         args = ["commit-graph", "write", "--reachable", "--split", "--no-progress"]
         async with self._replicas.at_upkeep(key):
             await self._run(key, args, b"", GRAPH_MS, NICENESS)
-        await on_disk(_touch, _graph_of(self._replicas.layout.objects(key)))
+        await on_disk(touch_graph, graph_of(self._replicas.layout.objects(key)))
 
     async def pack_references(self, key: ReplicaKey, *, is_asked: bool = False) -> int:
         """Move loose references into `packed-refs`, with writes let in between the steps."""
@@ -186,7 +185,9 @@ class GitUpkeep:
             packed += step
         return packed
 
-    async def _pack_with_bitmap(self, key: ReplicaKey, place: Path, window: int, *, is_urgent: bool) -> str:
+    async def _pack_with_bitmap(
+        self, key: ReplicaKey, place: Path, packs: Sequence[PackFacts], window: int, *, is_urgent: bool
+    ) -> str:
         """Every object that the replica has now; "" where its references are not settled, or lead to what git cannot read.
 
         Git writes a bitmap only where it walks from all references itself.
@@ -201,10 +202,28 @@ class GitUpkeep:
                     if state is None:
                         return ""
                     still = await held.enter_async_context(frozen(self._replicas, state, refs))
-                said = await self._run(key, args, b"", COMBINE_MS, 0 if is_urgent else NICENESS, seen=still)
+                niceness, later = 0 if is_urgent else NICENESS, sorted(packs, key=lambda pack: pack.objects)[:-1]
+                if window == WINDOW and is_worth_preparing(later):
+                    names = [pack.name for pack in later]
+                    await prepare_packs(still / "objects/pack", names, state.object_format, niceness)
+                said = await self._run(key, args, b"", COMBINE_MS, niceness, seen=still)
         except (Corrupt, ReplicaBehind) as error:
             log.info("bitmap_not_written", extra={"repository": key.repository, "error": str(error)})
             return ""
+        return f"pack-{said.decode().strip()}"
+
+    async def _pack_prepared(
+        self, key: ReplicaKey, place: Path, names: Sequence[str], object_format: str, *, is_urgent: bool
+    ) -> str:
+        """As `_pack`, with git told the names of files and most deltas; "" where these could not be found."""
+        niceness = 0 if is_urgent else NICENESS
+        args = ["pack-objects", "--delta-base-offset", f"--window={WINDOW}", "-q", str(place / "pack")]
+        async with self._linked(key, names) as objects:
+            listed = await prepare_packs(objects / "pack", names, object_format, niceness)
+            if not listed:
+                return ""
+            environment = {"GIT_OBJECT_DIRECTORY": str(objects)}
+            said = await self._run(key, args, listed, COMBINE_MS, niceness, environment=environment)
         return f"pack-{said.decode().strip()}"
 
     async def _pack(
@@ -282,76 +301,3 @@ def _link_packs(directory: Path, names: Sequence[str], place: Path) -> None:
 def _files_of(packs: Sequence[str]) -> list[str]:
     """As the redo log names them, in the order of removal."""
     return [f"objects/pack/{name}{suffix}" for name in packs for suffix in (".idx", ".pack")]
-
-
-def _files_in(directory: Path) -> set[str]:
-    try:
-        return set(os.listdir(directory))
-    except (FileNotFoundError, NotADirectoryError):
-        return set()
-
-
-def _names_in(files: Collection[str]) -> set[str]:
-    """The packs that have both of their files."""
-    indexed = (file.removesuffix(".idx") for file in files if file.startswith("pack-") and file.endswith(".idx"))
-    return {name for name in indexed if f"{name}.pack" in files}
-
-
-def _list_packs(directory: Path) -> list[PackFacts]:
-    """A busy replica is asked for these several times a second: no `Path` is made for a pack, and no file is looked for twice."""
-    files, found = _files_in(directory), []
-    graph_ns = _changed_ns(_graph_of(directory.parent)) if files else 0
-    for name in sorted(_names_in(files)):
-        try:
-            objects, pack = _count_in(f"{directory}/{name}.idx"), os.stat(f"{directory}/{name}.pack")
-        except FileNotFoundError:
-            continue
-        is_kept = f"{name}.keep" in files or f"{name}.promisor" in files
-        found.append(PackFacts(name, objects, is_kept, pack.st_size, pack.st_mtime_ns > graph_ns))
-    return found
-
-
-def _count_in(index: str) -> int:
-    """How many objects an index names. Raises Corrupt."""
-    descriptor = os.open(index, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        head = os.read(descriptor, _NAMES_AT)
-    finally:
-        os.close(descriptor)
-    if len(head) < _NAMES_AT or not head.startswith(_MAGIC):
-        raise Corrupt("pack index is damaged", path=os.path.basename(index))
-    return int.from_bytes(head[_COUNT_AT:], "big")
-
-
-def _graph_of(objects: Path) -> Path:
-    return objects / "info" / "commit-graphs" / "commit-graph-chain"
-
-
-def _touch(graph: Path) -> None:
-    """Note that the graph is up to date: git leaves it alone where no commit is new, and the next look would ask for it again."""
-    with suppress(FileNotFoundError):
-        os.utime(graph)
-
-
-def _changed_ns(path: Path) -> int:
-    """When a file was changed last; 0 where there is none."""
-    try:
-        return path.stat().st_mtime_ns
-    except FileNotFoundError:
-        return 0
-
-
-def first_missing(made: Place, old: Sequence[Place], hash_bytes: int) -> str:
-    """An object of the old packs' indexes that the new one lacks, in hex; "" for none.
-
-    All of them are in order, so they are read side by side: of ten million objects none is held in memory.
-    """
-    beyond = b"\xff" * (hash_bytes + 1)
-    for start in range(0, len(old), _INDEXES_AT_ONCE):
-        have, found = pack_names(made, hash_bytes), b""
-        for oid in merge(*(pack_names(index, hash_bytes) for index in old[start : start + _INDEXES_AT_ONCE])):
-            while found < oid:
-                found = next(have, beyond)
-            if found != oid:
-                return oid.hex()
-    return ""

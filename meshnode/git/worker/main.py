@@ -8,9 +8,7 @@ Reads only, and one question after the other. It ends with the node, however tha
 
 from __future__ import annotations
 
-import ctypes
 import json
-import signal
 import sys
 from base64 import b64encode
 from collections.abc import Callable, Mapping
@@ -19,6 +17,7 @@ from typing import Any, Final, TypedDict
 
 import pygit2
 
+from meshnode.git.process.python_module import end_with_parent
 from meshnode.git.worker.ask_git import AskGit
 from meshnode.git.worker.merge_base import merge_base
 from meshnode.git.worker.stores import ObjectStores
@@ -31,7 +30,6 @@ _BYTES_MAX: Final = {BLOB: TEXT_BYTES_MAX, TREE: TREE_BYTES_MAX}
 _CACHE_BYTES_MAX: Final = 32 << 20
 """Memory for the commits and trees that libgit2 keeps; it would keep eight times as much."""
 _PARSED: Final = new_parsed()
-_PR_SET_PDEATHSIG: Final = 1
 _TRIES: Final = 2
 """A pack may have gone, and its objects be in a new one, since the directory was read."""
 
@@ -108,13 +106,9 @@ def _say(found: Any) -> None:
     print(json.dumps(found), flush=True)  # noqa: T201 - the answer
 
 
-def _end_with_parent() -> None:
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-
-
 def main() -> None:
     """Answer until the input ends."""
-    _end_with_parent()
+    end_with_parent()
     pygit2.settings.cache_max_size(_CACHE_BYTES_MAX)
     stores = ObjectStores()
     _say(None)

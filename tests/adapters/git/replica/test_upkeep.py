@@ -21,8 +21,8 @@ from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Change
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.delta_search import PACKS_MIN
+from meshnode.git.replica.pack_directory import first_missing
 from meshnode.git.replica.stores import APPLY_OBJECTS, Stores
-from meshnode.git.replica.upkeep import first_missing
 from tests.adapters.git.floods import add_flood
 from tests.adapters.git.processes import children
 from tests.chaos.packs import make_commit, make_file, make_pack, make_tree

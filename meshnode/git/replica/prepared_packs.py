@@ -1,0 +1,54 @@
+"""Has a process of this program prepare packs that git is to combine (`git/versions/`). Git does without wherever that fails."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from meshnode.base.errors import DeadlineExceeded
+from meshnode.core.upkeep import PackFacts, size_of
+from meshnode.git.process.priority import standing_back
+from meshnode.git.process.python_module import start_module
+from meshnode.git.process.running import GitProcess
+
+log = logging.getLogger("meshnode.git")
+
+MODULE: Final = "meshnode.git.versions.main"
+BYTES_MIN: Final = 4 << 20
+"""With less, git is done before the process has saved what its start costs."""
+BYTES_MAX: Final = 1 << 30
+OBJECTS_MAX: Final = 200_000
+"""It holds some 700 bytes of each, and up to 150 MB beside."""
+DEADLINE_MS: Final = 600_000
+_MEMORY: Final = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
+"""Else glibc gets fresh pages from the system for each version of a file, which is a quarter of the work."""
+
+
+def is_worth_preparing(packs: Sequence[PackFacts]) -> bool:
+    """Whether these packs are neither too few bytes for it, nor too much."""
+    return BYTES_MIN <= size_of(packs) <= BYTES_MAX and sum(pack.objects for pack in packs) <= OBJECTS_MAX
+
+
+async def prepare_packs(directory: Path, names: Sequence[str], object_format: str, niceness: int) -> bytes:
+    """What `git pack-objects` is to be told of some packs in a directory of second names; nothing where it failed.
+
+    The directory has all of their objects afterwards either way, but not under these names.
+    """
+    try:
+        started = start_module(MODULE, str(directory), object_format, str(os.getpid()), environment=_MEMORY)
+        async with GitProcess(started, name="versions", deadline_ms=DEADLINE_MS, on_exit=lambda: None) as process:
+            process.feed("\n".join(names).encode())
+            chunks = []
+            with standing_back(process, niceness):
+                while chunk := await process.read():
+                    chunks.append(chunk)
+            if await process.wait() == 0:
+                return b"".join(chunks)
+            cause = f"exit {process.returncode}: {process.stderr_tail.strip()[-300:]}"
+    except (OSError, DeadlineExceeded) as error:
+        cause = str(error)
+    log.warning("packs_not_prepared", extra={"cause": cause})
+    return b""
