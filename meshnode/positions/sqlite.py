@@ -39,6 +39,11 @@ _FIND: Final = (
     "SELECT (SELECT value FROM entries WHERE epoch = epochs.epoch AND key = :key AND ends_at_ms > :now)"
     " FROM epochs WHERE epoch = :epoch AND boot = :boot"
 )
+_SWAP: Final = (
+    "UPDATE entries SET value = ? WHERE epoch = ? AND key = ? AND value = ? AND ends_at_ms > ?"
+    " AND (SELECT boot FROM epochs WHERE epoch = entries.epoch) = ?"
+)
+"""The usual change. In a transaction of several statements, other processes would wait while this thread waits for the interpreter."""
 
 T = TypeVar("T")
 
@@ -142,6 +147,12 @@ class SqlitePositions:
             return found
 
     def _swap(self, epoch: str, key: str, before: bytes | None, after: bytes | None) -> bytes | None:
+        if (
+            before
+            and after
+            and self._opened().execute(_SWAP, (after, epoch, key, before, _now_ms(), self._boot)).rowcount
+        ):
+            return after
         with _Transaction(self._opened()) as file:
             found = self._find(file, epoch, key)
             if found != before:

@@ -120,6 +120,17 @@ async def test_a_file_of_another_boot_knows_no_epoch(tmp_path: Path) -> None:
     store._boot = "another"
     with pytest.raises(PositionsUnavailable):
         await store.get("e", ["k"])
+    with pytest.raises(PositionsUnavailable):
+        await store.swap("e", "k", b"a", b"b")
+    await store.close()
+
+
+async def test_an_entry_of_a_file_that_has_expired_is_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("meshnode.positions.sqlite.ENTRY_MS", -1)
+    store = SqlitePositions(tmp_path / "positions.db")
+    await store.begin("e")
+    await store.swap("e", "k", None, b"a")
+    assert await store.swap("e", "k", b"a", b"b") is None
     await store.close()
 
 
