@@ -22,7 +22,7 @@ from functools import partial
 from hashlib import sha256
 from typing import Any, Final, TypeVar
 
-from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, OutcomeUnknown
+from meshnode.base.errors import CatalogUnavailable, MeshError, OutcomeUnknown
 from meshnode.base.ids import RepositoryName
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ReadSettings
@@ -41,6 +41,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
+from meshnode.engine.positions.changes import LOOK_UP, EntryChanges, Rule, parsed
 from meshnode.engine.positions.look import Look
 from meshnode.engine.positions.trust import PositionTrust
 from meshnode.ports import Consistency, ConsistencyLevel, ReplicaState
@@ -52,15 +53,10 @@ log = logging.getLogger("meshnode.engine")
 LOOK_MS: Final = 5
 ARRIVAL_TURNS: Final = 8
 """Turns of the event loop that an answer takes from the socket to the task that waits for it."""
-LOOK_UP: Final = b""
-"""Stands for an entry that has to be looked up first; no entry is stored as this."""
-CHANGES_MAX: Final = 16
-"""Tries to change one entry that others change too."""
 TELLING: Final = frozenset({"NOT_FOUND", "INVALID_ARGUMENT", "ABORTED", "ALREADY_EXISTS"})
 """Codes of errors that say something of how a repository stands."""
 
 T = TypeVar("T")
-Rule = Callable[[UserPosition | None], UserPosition | None]
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -72,8 +68,9 @@ class WriteMark:
     names: tuple[RepositoryName, ...]
     epoch: str | None = None
     """None: the store does not know of it."""
-    births: tuple[str, ...] = ()
-    """`birth` of the entry of each of `names`; "" where the entry cannot be believed."""
+    entries: tuple[UserPosition, ...] = ()
+    """Those of `names`, as marking left them."""
+    is_believed: bool = False
 
 
 @dataclass(kw_only=True)
@@ -88,6 +85,9 @@ class UserPositions:
     """Where this node's replica stands of what a name leads to, as far as is known here."""
     look_ms: int = LOOK_MS
     """How long a request waits for the store where it can do without."""
+
+    def __post_init__(self) -> None:
+        self._changes = EntryChanges(self.store, self.site.supervisor)
 
     def is_followed(self, name: RepositoryName) -> bool:
         """Whether reads of the repository go by positions."""
@@ -191,7 +191,7 @@ class UserPositions:
         try:
             stored = await self.store.get(epoch, [entry_key(epoch, subject, name) for subject in subjects], reached)
             known = [
-                (None if entry is None else _parsed(entry)) or await self._begun(epoch, subject, name, entry)
+                (None if entry is None else parsed(entry)) or await self._begun(epoch, subject, name, entry)
                 for subject, entry in zip(subjects, stored, strict=True)
             ]
         except PositionsUnavailable as error:
@@ -273,16 +273,12 @@ class UserPositions:
         is_believed = self.trust.believed_epoch() == epoch
         with _noted_wait():
             marking = await self._ask("position-mark", lambda: self._mark(mark, epoch))
-        births = marking.result() if marking.done() and not marking.cancelled() else None
+        entries = marking.result() if marking.done() and not marking.cancelled() else None
         marking.cancel()
-        if births is None:
+        if entries is None:
             return mark
         return WriteMark(
-            write=mark.write,
-            user=mark.user,
-            names=mark.names,
-            epoch=epoch,
-            births=births if is_believed else ("",) * len(births),
+            write=mark.write, user=mark.user, names=mark.names, epoch=epoch, entries=entries, is_believed=is_believed
         )
 
     async def end_write(self, mark: WriteMark, written: Seen | None) -> None:
@@ -306,9 +302,9 @@ class UserPositions:
                 "it cannot be made sure that every node shows what became of the write; read again to see"
             ) from error
 
-    async def _mark(self, mark: WriteMark, epoch: str) -> tuple[str, ...] | None:
+    async def _mark(self, mark: WriteMark, epoch: str) -> tuple[UserPosition, ...] | None:
         try:
-            return tuple([(await self._marked(mark, name, epoch)).birth for name in mark.names])
+            return tuple([await self._marked(mark, name, epoch) for name in mark.names])
         except PositionsUnavailable as error:
             self.trust.note_trouble(str(error))
             return None
@@ -324,16 +320,21 @@ class UserPositions:
         return found
 
     async def _keep_written(self, mark: WriteMark, written: Seen | None, epoch: str) -> None:
-        births = mark.births if mark.epoch == epoch else ("",) * len(mark.names)
-        for name, birth in zip(mark.names, births, strict=True):
-            await self._written(mark, name, birth, written, epoch)
+        entries = mark.entries if mark.epoch == epoch else (None,) * len(mark.names)
+        for name, marked in zip(mark.names, entries, strict=True):
+            await self._written(mark, name, marked, written, epoch)
 
     async def _written(
-        self, mark: WriteMark, name: RepositoryName, birth: str, written: Seen | None, epoch: str
+        self, mark: WriteMark, name: RepositoryName, marked: UserPosition | None, written: Seen | None, epoch: str
     ) -> None:
-        fresh = self._fresh()
+        fresh, birth = self._fresh(), marked.birth if marked is not None and mark.is_believed else ""
+        is_likely = marked is not None and mark.write in marked.writes  # then it changes, so the store is asked
         await self._change(
-            epoch, mark.user, name, lambda known: position_written(known, mark.write, birth, written, fresh)
+            epoch,
+            mark.user,
+            name,
+            lambda known: position_written(known, mark.write, birth, written, fresh),
+            stored=format_position(marked) if marked is not None and is_likely else LOOK_UP,
         )
 
     # ------------------------------------------------------------ the store
@@ -374,20 +375,7 @@ class UserPositions:
     async def _change(
         self, epoch: str, subject: str, name: RepositoryName, rule: Rule, *, stored: bytes | None = LOOK_UP
     ) -> UserPosition | None:
-        """Apply a rule to an entry; `stored` is what it may well be, which saves a look."""
-        key = entry_key(epoch, subject, name)
-        if stored == LOOK_UP:
-            (stored,) = await self.store.get(epoch, [key])
-        for _ in range(CHANGES_MAX):
-            known = None if stored is None else _parsed(stored)
-            wanted = rule(known)
-            after = None if wanted is None else format_position(wanted)
-            if after == stored:
-                return wanted
-            stored = await self.store.swap(epoch, key, stored, after)
-            if stored == after:
-                return wanted
-        raise PositionsUnavailable("an entry changes all the time")
+        return await self._changes.change(epoch, entry_key(epoch, subject, name), rule, stored)
 
 
 def open_positions(
@@ -445,12 +433,3 @@ def _noted_wait() -> Iterator[None]:
 
 def _hashed(epoch: str, text: str) -> str:
     return sha256(f"{epoch}\0{text}".encode()).hexdigest()[:32]
-
-
-def _parsed(stored: bytes) -> UserPosition | None:
-    """An entry; one that nobody can read is as good as none, and is replaced."""
-    try:
-        return parse_position(stored)
-    except Corrupt as error:
-        log.warning("position_unreadable", extra={"error": str(error)})
-        return None

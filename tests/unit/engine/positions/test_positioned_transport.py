@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import pytest
@@ -246,7 +246,7 @@ async def test_what_will_most_likely_be_shown_is_kept_by_the_look_itself(
     inner.generation, inner.stands_at = 5, Seen(ID, Generation(likely))
     store = LateStore(transport.positions.store)
     store.may_answer.set()
-    transport.positions.store = store
+    transport.positions = replace(transport.positions, store=store)
     assert await fetch(transport) == 5
     assert store.asked == ["get", *["swap"] * swaps]
     assert levels(inner)[-1] == (ConsistencyLevel.AT_LEAST, 1), "other replicas need not have come so far"
@@ -270,7 +270,7 @@ async def test_what_the_store_says_too_late_is_not_asked_again(
         await positions.site.supervisor.drain("position-look")
         return await read(*arguments)
 
-    positions.store, positions.look_ms = store, 0
+    transport.positions = replace(positions, store=store, look_ms=0)
     inner.info_refs = read_until_the_store_has_answered  # type: ignore[method-assign]
     inner.generation += written
     assert await fetch(transport) == 1 + written
