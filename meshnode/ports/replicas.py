@@ -265,6 +265,6 @@ class ReplicaReader(Protocol):
         """Bytes of the replica's directory on disk."""
         ...
 
-    async def object_digest(self, key: ReplicaKey) -> str:
-        """Order-free hash over the ids of all objects reachable from the references, to compare replicas."""
+    async def object_digest(self, key: ReplicaKey, snapshot: RefsSnapshot | None = None) -> str:
+        """Order-free hash over the ids of all objects reachable from the references, now or in `snapshot`, to compare replicas."""
         ...

@@ -595,10 +595,11 @@ async def test_object_digests_agree_whatever_way_objects_came(disk: Disk) -> Non
     await write(stores, one, one.update({MAIN: objects.third}), disk.pack([objects.third], [objects.first]))
     other = await created(stores, FORK)
     await write(stores, other, other.update({MAIN: objects.second}), disk.pack([objects.second]))
-    before = await stores.reader.object_digest(FORK)
+    before, then = await stores.reader.object_digest(FORK), await stores.reader.snapshot(FORK)
     await write(stores, other, other.update({MAIN: objects.third}), disk.pack([objects.third], [objects.second]))
 
     assert await stores.reader.object_digest(KEY) == await stores.reader.object_digest(FORK) != before
+    assert await stores.reader.object_digest(FORK, then) == before
     assert await stores.reader.size_bytes(KEY) > 0
 
 

@@ -180,9 +180,9 @@ class _Reader:
         await self._process.gate()
         return await self._inner.size_bytes(key)
 
-    async def object_digest(self, key: ReplicaKey) -> str:
+    async def object_digest(self, key: ReplicaKey, snapshot: RefsSnapshot | None = None) -> str:
         await self._process.gate()
-        return await self._inner.object_digest(key)
+        return await self._inner.object_digest(key, snapshot)
 
 
 class _Packs:

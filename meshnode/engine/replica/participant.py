@@ -296,17 +296,18 @@ class Participant:
             if state is None:
                 return None
             digest = await self._replicas.disk.reader.digest_on_disk(key)
+            snapshot = await self._replicas.disk.reader.snapshot(key)  # writes go on while the objects are read
         problems = await self._replicas.disk.reader.fsck(key)
         return ReplicaDescription(
             node=self._own,
             generation=state.generation,
             round_id=state.round_id,
             refs_digest=state.refs_digest,
-            ref_count=description.ref_count,
+            ref_count=len(snapshot.names),
             size_bytes=description.size_bytes,
             prepared=tuple(known.round_id for known in state.prepared),
             digest_on_disk=digest,
-            object_digest=await self._replicas.disk.reader.object_digest(key),
+            object_digest=await self._replicas.disk.reader.object_digest(key, snapshot),
             problems=tuple(problems),
         )
 

@@ -119,9 +119,9 @@ class MemoryReplicaReader:
         replica = self._replica(key)
         return 100 * (len(replica.refs) + len(replica.objects)) + 1
 
-    async def object_digest(self, key: ReplicaKey) -> str:
+    async def object_digest(self, key: ReplicaKey, snapshot: RefsSnapshot | None = None) -> str:
         """Hash over the objects that references name."""
-        oids = {value for value in self._replica(key).refs.values() if symbolic_target(value) is None}
+        oids = {value for value in (snapshot or self._replica(key)).refs.values() if symbolic_target(value) is None}
         return f"{sum(int(hashlib.sha256(oid.encode()).hexdigest(), 16) for oid in oids) % (1 << 256):064x}"
 
     def _replica(self, key: ReplicaKey) -> MemoryReplica:

@@ -12,8 +12,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, RepositoryNotFound
-from meshnode.base.ids import BEGINNING, Generation, RefName, RefsDigest, RefValue
+from meshnode.base.ids import BEGINNING, Generation, RefName, RefsDigest, RefValue, symbolic_target
 from meshnode.config import PushSettings
 from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
@@ -168,18 +169,20 @@ class GitReplicaReader:
         await self._state(key)
         return await on_disk(_tree_bytes, self._replicas.layout.repository(key))
 
-    async def object_digest(self, key: ReplicaKey) -> str:
+    async def object_digest(self, key: ReplicaKey, snapshot: RefsSnapshot | None = None) -> str:
         """Sum over the SHA-256 of each reachable object's id, modulo 2**256. Raises RepositoryNotFound, Corrupt."""
+        refs = (snapshot or await self.snapshot(key)).refs
         await self._state(key)
+        tips = await in_background(len(refs), _list_tips, refs)
         process = await self._replicas.commands.open(
-            ["rev-list", "--objects", "--no-object-names", "--all"],
+            ["rev-list", "--objects", "--no-object-names", "--stdin"],
             git_dir=self._replicas.layout.repository(key),
             environment={"GIT_NO_REPLACE_OBJECTS": "1"},
             deadline_ms=_SLOW_MS,
-            stdin=False,
         )
         total, rest = 0, b""
         async with process:
+            process.feed(tips)
             while chunk := await process.read(_READ_BYTES):
                 lines, _, rest = (rest + chunk).rpartition(b"\n")
                 total += await on_disk(_sum_of, lines)
@@ -203,6 +206,10 @@ def _read_all(git_dir: Path, object_format: str) -> tuple[Mapping[RefName, RefVa
         if absent:
             raise Corrupt("; ".join(absent)) from damage
         raise
+
+
+def _list_tips(refs: Mapping[RefName, RefValue]) -> bytes:
+    return "".join([f"{value}\n" for value in refs.values() if symbolic_target(value) is None]).encode()
 
 
 def _sum_of(lines: bytes) -> int:

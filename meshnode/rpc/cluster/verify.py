@@ -1,7 +1,7 @@
 """Compares the replicas of a repository by what their files say, against the record.
 
-A write in the middle makes replicas differ for a moment without anything being wrong, so a comparison during which
-the record moved on is made again, a few times.
+Writes go on meanwhile, so each replica tells of a generation of its own: one from the record before to the record after. Those of one
+generation must be alike. A comparison that fails while the record moves on is made again, a few times.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from meshnode.base.errors import DeadlineExceeded
-from meshnode.base.ids import NodeId, RepositoryName
+from meshnode.base.ids import Generation, NodeId, RepositoryName
 from meshnode.core.partition import Partition
 from meshnode.core.record import Record, consistent_nodes
 from meshnode.ports import Clock, Membership, Reads, ReplicaDescription
@@ -32,7 +32,7 @@ class Verifier:
         self._clock = clock
 
     async def run(self, name: RepositoryName, deadline_ms: int) -> repository_pb2.VerifyResponse:
-        """Compare until a comparison saw one generation only, or `deadline_ms` on the monotonic clock is near.
+        """Compare until a comparison is good or saw one generation only, or `deadline_ms` on the monotonic clock is near.
 
         Raises:
             RepositoryNotFound; DeadlineExceeded: no time for a single comparison.
@@ -46,9 +46,8 @@ class Verifier:
             partition = self._membership.partition(record.partition)
             key = record.key
             accounts = await self._accounts.of(partition.members, key, deep=True, time_ms=left_ms)
-            believed = _trusted(record, partition, accounts)
-            response = _report(record, accounts, believed)
             after = await self._reads.find(name)
+            response = _report(record, after, accounts, _trusted(record, after, partition, accounts))
             if after.generation == record.generation or response.ok:
                 return response
             record = after
@@ -57,25 +56,30 @@ class Verifier:
         return response
 
 
-def _trusted(record: Record, partition: Partition, accounts: Mapping[NodeId, Account]) -> tuple[NodeId, ...]:
-    """Who must be what the record says: replicas it believes in, and read replicas that say they stand there."""
+def _trusted(
+    before: Record, after: Record, partition: Partition, accounts: Mapping[NodeId, Account]
+) -> tuple[NodeId, ...]:
+    """Who must be what the records say: replicas that both believe in, and read replicas that say they stand there."""
     there = [
         node
         for node in partition.members
         if node not in partition.accountable
         and isinstance(account := accounts.get(node), ReplicaDescription)
-        and account.generation == record.generation
+        and before.generation <= account.generation <= after.generation
     ]
-    return (*consistent_nodes(record, partition), *there)
+    return (*(node for node in consistent_nodes(before, partition) if node not in after.inconsistent), *there)
 
 
 def _report(
-    record: Record, accounts: Mapping[NodeId, Account], believed: tuple[NodeId, ...]
+    before: Record, after: Record, accounts: Mapping[NodeId, Account], believed: tuple[NodeId, ...]
 ) -> repository_pb2.VerifyResponse:
+    told = {account.generation for account in map(accounts.get, believed) if isinstance(account, ReplicaDescription)}
+    record = after if told == {after.generation} else before
     response = repository_pb2.VerifyResponse(
         generation=record.generation, refs_digest=record.refs_digest, ok=bool(believed)
     )
-    object_digests: set[str] = set()
+    refs_at = {one.generation: one.refs_digest for one in (before, after)}
+    objects_at: dict[Generation, str] = {}
     for node, account in accounts.items():
         report = response.replicas.add(node=node, consistent=node in believed)
         is_good = False
@@ -88,9 +92,14 @@ def _report(
             report.ref_count = account.ref_count
             report.size_bytes = account.size_bytes
             report.problems.extend(account.problems)
-            is_good = _matches(account, record)
-            if node in believed:
-                object_digests.add(account.object_digest)
+            is_good = (
+                node in believed
+                and before.generation <= account.generation <= after.generation
+                and account.digest_on_disk == account.refs_digest
+                and refs_at.setdefault(account.generation, account.refs_digest) == account.refs_digest
+                and objects_at.setdefault(account.generation, account.object_digest) == account.object_digest
+                and not account.problems
+            )
         elif account is None:
             report.reachable = True
             report.problems.append("the node has no such replica")
@@ -98,14 +107,4 @@ def _report(
             report.problems.append(account)
         if node in believed and not is_good:
             response.ok = False
-    response.ok = response.ok and len(object_digests) == 1
     return response
-
-
-def _matches(account: ReplicaDescription, record: Record) -> bool:
-    return (
-        account.generation == record.generation
-        and account.refs_digest == record.refs_digest
-        and account.digest_on_disk == record.refs_digest
-        and not account.problems
-    )

@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import itertools
 from dataclasses import replace
 
 import pytest
@@ -273,7 +274,38 @@ async def test_silent_or_missing_replica_does_not_verify_and_is_reported() -> No
     assert not (await _verify(cluster)).ok
 
 
-async def test_comparison_during_a_write_is_made_again() -> None:
+OTHER = RefsDigest("1" * 64)
+BETWEEN = {"generation": Generation(43), "refs_digest": OTHER, "digest_on_disk": OTHER, "object_digest": "1" * 64}
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "is_ok"),
+    [
+        ({}, BETWEEN, True),
+        (BETWEEN, BETWEEN, True),
+        (BETWEEN, BETWEEN | {"object_digest": "2" * 64}, False),
+        (BETWEEN, {"generation": Generation(43), "object_digest": "1" * 64}, False),
+        ({}, BETWEEN | {"digest_on_disk": RefsDigest("2" * 64)}, False),
+        ({}, BETWEEN | {"generation": Generation(44)}, False),
+        ({}, BETWEEN | {"generation": Generation(99)}, False),
+    ],
+    ids=["one is further", "both are", "other objects", "other references", "not on disk", "not the record's", "ahead"],
+)
+async def test_replicas_that_writes_take_on_are_each_judged_at_their_generation(one, other, is_ok) -> None:
+    cluster = Cluster()
+    generations = itertools.count(42, 2)
+
+    class Moving(FakeReads):
+        async def find(self, _):
+            return replace(some_record(), generation=Generation(next(generations)))
+
+    cluster.site.reads = Moving(snapshot=cluster.site.reads.snapshot)
+    cluster.describe(N1, **one)
+    cluster.describe(N2, **other)
+    assert (await _verify(cluster)).ok == is_ok
+
+
+async def test_replicas_that_all_have_a_write_of_meanwhile_are_told_at_its_generation() -> None:
     cluster = Cluster()
     reads = cluster.site.reads
     newer = replace(some_record(), generation=Generation(43))
