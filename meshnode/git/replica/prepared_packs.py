@@ -18,7 +18,9 @@ log = logging.getLogger("meshnode.git")
 
 MODULE: Final = "meshnode.git.versions.main"
 BYTES_MIN: Final = 4 << 20
-"""With less, git is done before the process has saved what its start costs."""
+"""With less in packs of long objects, git is done before the process has saved what it costs."""
+LONG_BYTES: Final = 1_500
+"""Such a pack has so many for each object. Commits to real sources bring 2 to 10 KB, deflated; files of 2 KB a third of it."""
 BYTES_MAX: Final = 1 << 30
 OBJECTS_MAX: Final = 200_000
 """It holds some 700 bytes of each, and up to 150 MB beside."""
@@ -28,8 +30,10 @@ _MEMORY: Final = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOL
 
 
 def is_worth_preparing(packs: Sequence[PackFacts]) -> bool:
-    """Whether these packs are neither too few bytes for it, nor too much."""
-    return BYTES_MIN <= size_of(packs) <= BYTES_MAX and sum(pack.objects for pack in packs) <= OBJECTS_MAX
+    """Whether these packs have enough long objects for it, and are not too much."""
+    long = [pack for pack in packs if pack.size_bytes >= LONG_BYTES * pack.objects]
+    is_within = size_of(packs) <= BYTES_MAX and sum(pack.objects for pack in packs) <= OBJECTS_MAX
+    return is_within and size_of(long) >= BYTES_MIN
 
 
 async def prepare_packs(directory: Path, names: Sequence[str], object_format: str, niceness: int) -> bytes:

@@ -12,11 +12,11 @@ from random import Random
 import pytest
 
 from meshnode.base.errors import Corrupt
-from meshnode.core.upkeep import size_of
+from meshnode.core.upkeep import PackFacts, size_of
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.python_module import start_module
 from meshnode.git.replica import prepared_packs, upkeep
-from meshnode.git.replica.prepared_packs import MODULE
+from meshnode.git.replica.prepared_packs import MODULE, is_worth_preparing
 from meshnode.git.versions import chains
 from meshnode.git.versions.main import prepare
 from tests.adapters.git.processes import children
@@ -256,3 +256,20 @@ def test_a_process_whose_node_is_gone_touches_nothing(tmp_path: Path) -> None:
     with start_module(MODULE, str(directory), "sha1", str(os.getppid())) as process:
         assert process.communicate("\n".join(names).encode())[0] == b""
     assert pack_files(tmp_path) == before
+
+
+@pytest.mark.parametrize(
+    ("packs", "is_worth"),
+    [
+        ([(200, 1 << 20)] * 5, True),
+        ([(200, 1 << 20)] * 5 + [(100_000, 20 << 20)], True),
+        ([(200, 1 << 20)] * 3, False),
+        ([(1_600, 1 << 20)] * 40, False),
+        ([(200, 1 << 20)] * 5 + [(200_000, 20 << 20)], False),
+        ([(200, 1 << 30)] * 2, False),
+    ],
+    ids=["long files", "beside an older pack", "few", "short files", "very many objects", "very many bytes"],
+)
+def test_only_megabytes_of_long_objects_are_prepared(monkeypatch: pytest.MonkeyPatch, packs, is_worth: bool) -> None:
+    monkeypatch.undo()
+    assert is_worth_preparing([PackFacts("pack", count, size_bytes=size) for count, size in packs]) == is_worth
