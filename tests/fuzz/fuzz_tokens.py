@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from functools import cache
 from typing import Any
 
@@ -11,7 +12,7 @@ from hypothesis import strategies as st
 from meshnode.auth.jwt import JwtEncoder, digest, parse_token
 from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.responses import MessageTrace, ResponseSigner, verify_response
-from meshnode.auth.tokens import BEARER
+from meshnode.auth.tokens import BEARER, SHARED, SHARED_TYPE
 from meshnode.auth.users import READ, WRITE, UserVerifier, issue_user_token
 from meshnode.base.errors import Forbidden, MeshError, Overloaded, Unauthenticated
 from meshnode.core.applications import Application, Role
@@ -56,11 +57,19 @@ EXAMPLES = st.one_of(
         st.integers(0, 2), st.integers(0, 2), _HEADER, st.dictionaries(_CLAIM, _ODD, max_size=5),
     ),
     st.builds(lambda kind, data: bytes([kind]) + data, st.integers(0, 2), st.binary(max_size=12)),
+    st.builds(lambda place, data: bytes([5, 1, place]) + data, st.integers(0, 7), st.binary(max_size=12)),
+    st.builds(
+        lambda place, claims: bytes([5, 0, place]) + json.dumps(claims).encode(),
+        st.integers(0, 7), st.dictionaries(st.just("bodies") | _CLAIM, _ODD, max_size=2),
+    ),
     st.text("eyJ.-_=+/ \n", max_size=30).map(lambda text: b"\4" + text.encode()),
 )  # fmt: skip
 
 
 def check_tokens(data: bytes) -> None:
+    if data.startswith(b"\5"):
+        _check_shared(Draw(data[1:]))
+        return
     draw = Draw(data)
     match draw.number(5):
         case 0 | 1 | 2 as kind:
@@ -95,6 +104,29 @@ def _check_signed_nonsense(draw: Draw) -> None:
             kind != 2 or full["scope"] == "read" or (who == "web" and set(full["scope"].split()) == {"read", "write"})
         )
         assert kind != 1 or full["iss"] == "node:n1"
+
+
+def _check_shared(draw: Draw) -> None:
+    """A token for several writes is believed to the letter, and only at a place where it names this one."""
+    is_damaged, place = draw.is_true(), draw.pick(("0", "1", "2", "-1", "01", "+1", "\u0661", ""))
+    claims = _claims(0, "node:n1") | {"typ": SHARED_TYPE, "bodies": [digest(b"another"), digest(BODY)]}
+    if not is_damaged:
+        with suppress(ValueError, TypeError, RecursionError):
+            claims |= dict(json.loads(draw.rest()))
+    good = f"{SHARED}{place} {forge({name: one for name, one in claims.items() if one is not None}, key('n1'))}"
+    told = damaged(good.encode(), draw).decode("utf-8", "surrogateescape") if is_damaged else good
+    try:
+        parties.verifier(CLOCK, known=_registry()).verify(told, method=METHOD, body=BODY, is_replay_refused=True)
+    except (Unauthenticated, Forbidden, Overloaded) as error:
+        _check_error(error)
+        assert (told, place, is_damaged) != (good, "1", True)
+    else:
+        assert (claims["typ"], claims["sub"], claims["iss"]) == (SHARED_TYPE, METHOD, "node:n1")
+        assert told in {
+            f"{SHARED}{at} {good.rsplit(maxsplit=1)[-1]}"
+            for at, one in enumerate(claims["bodies"])
+            if one == digest(BODY)
+        }
 
 
 def _claims(kind: int, issuer: str) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from functools import partial
 
 import pytest
 
+from meshnode.auth.answers import CallFailed
 from meshnode.auth.jwt import parse_token
 from meshnode.auth.responses import RESPONSE_METADATA, ResponseSigner
 from meshnode.auth.shared_signatures import DIGESTS_MAX, SharedSignatures
@@ -71,6 +72,21 @@ async def test_writes_that_begin_together_share_a_token_once_the_node_has_said_t
         monkeypatch.setattr("meshnode.auth.tokens.SHARED", "Unknown ")  # as to an older program
         assert {one.was_answered for one in await write_all()} == {False}
         assert await write_all() == first
+
+
+async def test_a_stream_that_is_closed_while_it_waits_for_a_shared_token_writes_nothing():
+    method, body = "/mesh.v1.RefService/UpdateRefs", UPDATE.SerializeToString()
+    async with (site := Site()).calling("writer") as caller:
+        stream = caller.channel.stream(method, body, timeout_ms=5_000)
+        stream._trust._sharing.add(method)
+        reading = asyncio.ensure_future(anext(stream))
+        await asyncio.sleep(0)
+        assert stream._call is None
+        await stream.aclose()
+        with pytest.raises(CallFailed):
+            await reading
+        await caller.stream(method, body)
+    assert len(site.writes.calls) == 1
 
 
 async def test_a_caller_that_knows_no_shared_tokens_gets_its_own_for_each_answer():
