@@ -36,6 +36,7 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=6, has_own=True, aim="at most 0.5x, then 0.25x")
     _compare(bench, writers=32, pushes=60, has_own=True, rounds=2, aim="at most 0.5x, then 0.25x")
     _compare(bench, writers=32, pushes=60, has_own=True, is_roaming=True, rounds=2, aim="at most 0.5x, then 0.25x")
+    _compare_cold(bench, repositories=6 if bench.is_quick else 384, at_once=3 if bench.is_quick else 32)
     _wear(bench, writers=32, pushes=2 if bench.is_quick else 9, turns=bench.rounds(9))
 
 
@@ -150,6 +151,40 @@ def _compare(
     note = f"{told}; {1000 * statistics.median(spent):.1f} ms of processor time on all nodes"
     note += f", {1000 * statistics.mean(spent_in_all):.1f} ms until they have come to rest"
     bench.table.add(Row(f"a small push of {writers} writers, {where}", ours, other, aim, note))
+
+
+def _compare_cold(bench: Bench, *, repositories: int, at_once: int) -> None:
+    """One edit in each of more repositories than a node keeps git processes for, each time through another node."""
+    ports = {
+        "three replicas": [bench.cluster.http_port(node) for node in bench.cluster.numbers],
+        "http-backend": [bench.baseline.port],
+    }
+    slugs = [f"agents/cold/{number}" for number in range(repositories)]
+    for slug in slugs:  # the cluster's come with their first push
+        bench.baseline.create(slug)
+        git("config", "http.receivepack", "true", cwd=bench.baseline.path(slug))
+    loads = {way: PushLoad(slugs, repositories, is_thin=True) for way in ports}
+    for way, load in loads.items():
+        load.begin(ports[way])
+    pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
+    spent: list[float] = []
+
+    def run(way: str, number: int) -> float:
+        load, first = loads[way], number % len(ports[way])
+        load.prepare(1)
+        _wait_for_housekeeping(bench, quiet_s=0.2)
+        before = processor_s(pids)
+        seconds = load.run([*ports[way][first:], *ports[way][:first]], at_once=at_once)
+        assert not load.failures, load.failures[0]
+        if way != "http-backend":
+            spent.append((processor_s(pids) - before) / load.sent)
+        return seconds
+
+    ours, other = interleave({way: partial(run, way) for way in ports}, rounds=bench.rounds(5))
+    note = f"{1000 * statistics.median(spent):.1f} ms of processor time on all nodes"
+    bench.table.add(
+        Row(f"one edit in each of {repositories} repositories, {at_once} at once", ours, other, "told", note)
+    )
 
 
 def _compare_api(bench: Bench, *, writers: int, writes: int) -> None:

@@ -153,12 +153,16 @@ class PushLoad:
             writer.prepare(pushes)
         self.sent = pushes * len(self._writers)
 
-    def run(self, ports: Sequence[int]) -> float:
-        """Send all that is prepared, each writer one after the other; seconds a push."""
+    def run(self, ports: Sequence[int], *, at_once: int = 0) -> float:
+        """Send all that is prepared, each writer one after the other; seconds a push. `at_once`: the others wait for their turn."""
         count = len(ports) if self._is_roaming else 1
+        at_once = at_once or len(self._writers)
         clients = [
-            ([ports[(number + turn) % len(ports)] for turn in range(count)], writer.requests)
-            for number, writer in enumerate(self._writers)
+            (
+                [ports[(number + turn) % len(ports)] for turn in range(count)],
+                [request for writer in self._writers[number::at_once] for request in writer.requests],
+            )
+            for number in range(at_once)
         ]
         began = time.perf_counter()
         send_all(clients, self._note)
