@@ -36,8 +36,8 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=6, has_own=True, aim="at most 0.5x, then 0.25x")
     _compare(bench, writers=32, pushes=60, has_own=True, rounds=2, aim="at most 0.5x, then 0.25x")
     _compare(bench, writers=32, pushes=60, has_own=True, is_roaming=True, rounds=2, aim="at most 0.5x, then 0.25x")
-    _compare_cold(bench, repositories=6 if bench.is_quick else 384, at_once=3 if bench.is_quick else 32)
     _wear(bench, writers=32, pushes=2 if bench.is_quick else 9, turns=bench.rounds(9))
+    _compare_cold(bench, repositories=6 if bench.is_quick else 384, at_once=3 if bench.is_quick else 32)
 
 
 def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
