@@ -23,7 +23,8 @@ LONG_BYTES: Final = 1_500
 """Such a pack has so many for each object. Commits to real sources bring 2 to 10 KB, deflated; files of 2 KB a third of it."""
 BYTES_MAX: Final = 1 << 30
 OBJECTS_MAX: Final = 200_000
-"""It holds some 700 bytes of each, and up to 150 MB beside."""
+MEMORY_BYTES_MAX: Final = 512 << 20
+"""So many objects take less than half of it. Objects that were made to take more end the process."""
 DEADLINE_MS: Final = 600_000
 _MEMORY: Final = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
 """Else glibc gets fresh pages from the system for each version of a file, which is a quarter of the work."""
@@ -42,7 +43,8 @@ async def prepare_packs(directory: Path, names: Sequence[str], object_format: st
     The directory has all of their objects afterwards either way, but not under these names.
     """
     try:
-        started = start_module(MODULE, str(directory), object_format, str(os.getpid()), environment=_MEMORY)
+        given = map(str, (directory, object_format, os.getpid(), MEMORY_BYTES_MAX))
+        started = start_module(MODULE, *given, environment=_MEMORY)
         async with GitProcess(started, name="versions", deadline_ms=DEADLINE_MS, on_exit=lambda: None) as process:
             process.feed("\n".join(names).encode())
             chunks = []

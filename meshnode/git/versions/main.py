@@ -1,4 +1,4 @@
-"""Prepares packs for `git pack-objects`: `python -m meshnode.git.versions.main DIRECTORY OBJECT_FORMAT NODE_PID`, started by the node.
+"""Prepares packs for `git pack-objects`: `python -m meshnode.git.versions.main DIRECTORY OBJECT_FORMAT NODE_PID MEMORY_BYTES_MAX`, started by the node.
 
     standard input     names of packs in the directory, one a line
     standard output    each of their objects with the end of its path, as git reads them
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import gc
 import os
+import resource
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -36,7 +37,8 @@ def prepare(directory: Path, names: list[str], object_format: str) -> bytes:
 
 def main() -> None:
     """Do it, unless the node is gone: its next life may have a directory of that name."""
-    directory, object_format, parent = sys.argv[1:]
+    directory, object_format, parent, bytes_max = sys.argv[1:]
+    resource.setrlimit(resource.RLIMIT_DATA, (int(bytes_max), int(bytes_max)))
     end_with_parent()
     gc.disable()  # nothing here refers to itself
     if os.getppid() == int(parent):

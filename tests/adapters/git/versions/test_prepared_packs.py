@@ -208,7 +208,7 @@ def test_an_index_that_leads_to_another_object_gets_no_new_checksum(tmp_path: Pa
         prepare(directory, names, "sha1")
 
 
-@pytest.mark.parametrize("fault", ["dies", "not started", "too slow", "disk full"])
+@pytest.mark.parametrize("fault", ["dies", "not started", "too slow", "disk full", "no memory"])
 async def test_git_does_without_a_process_that_fails(
     git_disk: GitTestDisk, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, fault: str
 ) -> None:
@@ -226,6 +226,10 @@ async def test_git_does_without_a_process_that_fails(
 
     monkeypatch.setattr(prepared_packs, "start_module", start)
     monkeypatch.setattr(prepared_packs, "DEADLINE_MS", 1 if fault == "too slow" else 60_000)
+    if fault == "no memory":
+        monkeypatch.setattr(prepared_packs, "MEMORY_BYTES_MAX", 1 << 20)
+        git("index-pack", "--stdin", git_dir=repository, stdin=make_pack([make_commit(None, "x" * (7 << 20))]))
+        before = objects(repository)
     report = await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
     assert (report.packs_after, objects(repository)) == (1, before)
     assert "packs_not_prepared" in caplog.text
@@ -253,8 +257,8 @@ async def test_a_combination_that_nobody_waits_for_ends_the_process(
 def test_a_process_whose_node_is_gone_touches_nothing(tmp_path: Path) -> None:
     directory, names = bare(tmp_path, [make_pack(row) for row in edits(2)])
     before = pack_files(tmp_path)
-    with start_module(MODULE, str(directory), "sha1", str(os.getppid())) as process:
-        assert process.communicate("\n".join(names).encode())[0] == b""
+    with start_module(MODULE, str(directory), "sha1", str(os.getppid()), str(1 << 30)) as process:
+        assert process.communicate("\n".join(names).encode()) == (b"", b"")
     assert pack_files(tmp_path) == before
 
 
