@@ -34,8 +34,6 @@ _NAMES: Final = _FANOUT + 1024
 _START_BYTES: Final = 4
 """Bytes that may say where a copy in a delta begins; three more say how long it is."""
 _COPY_DEFAULT: Final = 0x10000
-_VIEWED_MIN: Final = 4_096
-"""A longer piece of a base is copied only once, into the result."""
 SIZE_BITS_MAX: Final = 63
 """Most bits of a length that is written seven bits a byte: a number of a megabyte would take minutes to put
 together."""
@@ -268,9 +266,8 @@ def apply_delta(base: bytes, delta: bytes, *, bytes_max: int) -> bytes:
         size, at = _size(delta, at)
         if size > bytes_max:
             raise TooLarge("object is too large to be read here", size_bytes=size, bytes_max=bytes_max)
-        pieces: list[bytes | memoryview] = []
-        view, made = memoryview(base), 0
-        while at < len(delta) and made <= size:
+        data, view = bytearray(), memoryview(base)
+        while at < len(delta) and len(data) <= size:
             code = delta[at]
             at += 1
             if code & 0x80:
@@ -282,17 +279,15 @@ def apply_delta(base: bytes, delta: bytes, *, bytes_max: int) -> bytes:
                         else:
                             length |= delta[at] << 8 * (bit - _START_BYTES)
                         at += 1
-                length = length or _COPY_DEFAULT
-                pieces.append((view if length >= _VIEWED_MIN else base)[start : start + length])
+                data += view[start : start + (length or _COPY_DEFAULT)]
             else:
-                pieces.append(delta[at : at + code])
+                data += delta[at : at + code]
                 at += code
-            made += len(pieces[-1])
     except IndexError as error:
         raise Corrupt("delta is cut short") from error
-    if (len(base), made) != (base_size, size):
+    if (len(base), len(data)) != (base_size, size):
         raise Corrupt("delta does not fit", size_bytes=size)
-    return b"".join(pieces)
+    return bytes(data)
 
 
 def made_size(delta: bytes) -> int:

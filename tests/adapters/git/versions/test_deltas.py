@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from random import Random
 
 import pytest
@@ -64,3 +65,14 @@ def test_drawn_edits_of_text_that_repeats_itself() -> None:
             target[at : at + chance.choice([0, 1, 31, 300])] = b"".join(chance.choices(lines, k=chance.randrange(4)))
         made += checked(base, bytes(target)) is not None
     assert made > 250
+
+
+def test_a_delta_of_very_many_steps_takes_no_more_memory_than_what_it_makes() -> None:
+    steps = 1 << 14
+    delta = b"\x00\x80\x80\x01" + b"\x01x" * steps
+    tracemalloc.start()
+    try:
+        assert apply_delta(b"", delta, bytes_max=steps).count(b"x") == steps
+        assert tracemalloc.get_traced_memory()[1] < 4 * steps
+    finally:
+        tracemalloc.stop()
