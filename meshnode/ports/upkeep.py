@@ -63,7 +63,7 @@ class Upkeeping(Protocol):
         Raises:
             RepositoryNotFound: no replica here.
             ReplicaBehind: the replica is under repair.
-            Overloaded: another node has the turn, too many wait, or the disk is full.
+            Overloaded: another node keeps the turn for long, too many wait, or the disk is full.
             Corrupt: git could not read the replica; it is to be scrubbed.
         """
         ...

@@ -15,7 +15,7 @@ from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_OBJECTS, PackFacts, size_of
 from meshnode.engine.ground.activity import BUSY_WRITES
-from meshnode.engine.replica.upkeeper import AT_REST_BUSY_MS, AT_REST_MS, BUSY_FACTOR, TURN_MS
+from meshnode.engine.replica.upkeeper import ASKED_WAIT_MS, AT_REST_BUSY_MS, AT_REST_MS, BUSY_FACTOR, TURN_MS
 from meshnode.git.memory.store import MemoryReplicaStore
 from meshnode.ports import Trouble, UpkeepReport
 from tests.sim.memory_cluster import MemoryCluster
@@ -227,7 +227,7 @@ def test_two_replicas_are_never_busy_at_once() -> None:
     async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
         key = await key_of(cluster)
         for one in packs.values():
-            one.took_ms = 5 * TURN_MS
+            one.took_ms = 5 * TURN_MS + ASKED_WAIT_MS
         first = asyncio.ensure_future(cluster.engine("n1").upkeeper.optimise(key))
         await cluster.clock.sleep(4 * TURN_MS)  # the turn is kept for as long as the work takes
         assert packs["n1"].running == 1
@@ -236,6 +236,23 @@ def test_two_replicas_are_never_busy_at_once() -> None:
         await first
         packs["n2"].took_ms = 10
         await cluster.engine("n2").upkeeper.optimise(key)
+
+    play(story)
+
+
+@pytest.mark.parametrize("at_work", ["n1", "n2"])
+def test_who_asks_waits_for_upkeep_that_is_under_way_and_gets_what_came_meanwhile_combined(at_work: str) -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        key = await key_of(cluster)
+        packs[at_work].took_ms = ASKED_WAIT_MS // 2
+        cluster.engine(at_work).upkeeper.note_pack(key)
+        await cluster.clock.sleep(100)
+        assert packs[at_work].running == 1
+        for _ in range(20):
+            packs["n1"].add(1)
+        report = await cluster.engine("n1").upkeeper.optimise(key)
+        assert packs[at_work].running == 0
+        assert report.packs_after == packs["n1"].count == 1
 
     play(story)
 

@@ -51,6 +51,10 @@ TURN_MS: Final = 30_000
 """A node that dies gives the turn back after this."""
 TURN_RETRY_MS: Final = (250, 500, 1_000, 2_000, 5_000, 10_000)
 """Pauses between two looks whether the turn is free; a light combination takes a tenth of a second."""
+TURN_TAKEN: Final = "another replica of the repository has its upkeep just now"
+ASKED_WAIT_MS: Final = 2 * TURN_MS
+"""Longest wait of somebody who asks, for upkeep that is under way."""
+ASKED_RETRY_MS: Final = 250
 ASKED_PACKS_MIN: Final = 2
 """Packs that are enough to make one of them where somebody asks for it."""
 WAITING_MAX: Final = 64
@@ -142,7 +146,7 @@ class Upkeeper:
 
     async def optimise(self, key: ReplicaKey, *, packs_min: int = ASKED_PACKS_MIN) -> UpkeepReport:
         """Combine packs, from `packs_min` on, bring the commit graph up to date, pack references. Raises as `ports.Upkeeping`."""
-        report = await self._combine(key, packs_min, may_hurry=False)
+        report = await self._combine_in_turn(key, packs_min)
         if self._since_graph.peek(key):
             self._since_graph.drop(key)
             await self.upkeep.write_commit_graph(key)
@@ -235,6 +239,18 @@ class Upkeeper:
 
     # ------------------------------------------------------------ what
 
+    async def _combine_in_turn(self, key: ReplicaKey, packs_min: int) -> UpkeepReport:
+        """Combine for somebody who asks, after what is under way here and at other replicas, unless that takes long."""
+        for _ in range(ASKED_WAIT_MS // ASKED_RETRY_MS):
+            try:
+                if key not in self._busy:
+                    return await self._combine(key, packs_min, may_hurry=False)
+            except Overloaded as error:
+                if error.message != TURN_TAKEN:
+                    raise
+            await self.site.clock.sleep(ASKED_RETRY_MS)
+        return await self._combine(key, packs_min, may_hurry=False)
+
     async def _combine(
         self, key: ReplicaKey, packs_min: int, *, may_hurry: bool, is_at_rest: bool = False
     ) -> UpkeepReport:
@@ -291,7 +307,7 @@ class Upkeeper:
         name = upkeep_key(key.repository)
         try:
             if await self.site.catalog.transact([Compare(name, 0)], [Put(name, self.site.own.encode(), lease)]) is None:
-                raise Overloaded("another replica of the repository has its upkeep just now", retry_after_ms=TURN_MS)
+                raise Overloaded(TURN_TAKEN, retry_after_ms=TURN_MS)
             keeper = self.site.supervisor.spawn("upkeep-turn", self._keep(lease))
             try:
                 yield
