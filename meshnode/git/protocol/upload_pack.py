@@ -56,6 +56,9 @@ CACHE_BYTES_MAX: Final = 64 << 20
 _NOT_OURS: Final = re.compile(r"not our ref ([0-9a-f]{40,64})")
 _CONFIG: Final = ("uploadpack.allowFilter=true", "uploadpack.allowAnySHA1InWant=true")
 """Lets a partial clone fetch the objects that it left out by protocol 0 and 1 too; protocol 2 always does."""
+_FETCH_CONFIG: Final = (*_CONFIG, "pack.window=4")
+"""Small pushes are stored whole, so git looks for their deltas for each fetch. With its window of ten, following a flood takes up to twice as
+long, and the packs of real projects are at most a seventh smaller; with two, a file may miss its last version."""
 _CLONE_CONFIG: Final = (*_CONFIG, "pack.window=2")
 """Git looks for deltas between the objects of different packs anew for each clone. Nearly all that it finds are between neighbours: with
 its window of ten, the pack of a repository of source code is 1 % smaller and takes half as long again."""
@@ -168,7 +171,7 @@ class UploadPackProtocol:
             git_dir=None,
             environment={"GIT_PROTOCOL": f"version={version}"},
             deadline_ms=self._limits.fetch_ms_max,
-            config=(_CLONE_CONFIG if request.is_filtered else _WHOLE_CLONE_CONFIG) if request.fingerprint else _CONFIG,
+            config=_config_of(request),
         )
         async with process:
             # Owned by this generator: it ends before the process is left.
@@ -197,6 +200,12 @@ class UploadPackProtocol:
             finally:
                 pump.cancel()
                 await asyncio.gather(pump, return_exceptions=True)
+
+
+def _config_of(request: FetchRequest) -> tuple[str, ...]:
+    if not request.fingerprint:
+        return _FETCH_CONFIG
+    return _CLONE_CONFIG if request.is_filtered else _WHOLE_CLONE_CONFIG
 
 
 def _missed_tip(snapshot: RefsSnapshot, stderr: str) -> Corrupt | None:
