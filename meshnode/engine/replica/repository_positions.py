@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import aclosing, contextmanager
 from typing import Final
 
+from meshnode.base.background import both
 from meshnode.base.errors import CatalogUnavailable, Corrupt
 from meshnode.base.ids import RepositoryId
 from meshnode.core.keys import RECORDS
@@ -111,10 +112,7 @@ class PositionsTable:
             follower.wake()
 
     async def _run(self) -> None:
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._listen(), name="repository-positions-watch")
-            group.create_task(self._follow(), name="repository-positions-follow")
-            group.create_task(self._rescan(), name="repository-positions-rescan")
+        await both(self._listen(), both(self._follow(), self._rescan()))
 
     async def _listen(self) -> None:
         async with aclosing(self._catalog.watch(RECORDS)) as hints:  # type: ignore[type-var]
