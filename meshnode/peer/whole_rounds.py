@@ -120,8 +120,10 @@ class _Line:
     """Calls under way."""
     awaited: asyncio.Task[None] | None = None
     """The one of them that others wait for. With two, half as many rounds share a call, and a busy node is a quarter slower."""
-    timer: asyncio.TimerHandle | None = None
+    timer: asyncio.Handle | None = None
     """Runs while word of published rounds still waits for company."""
+    due_s: float = math.inf
+    """When it ends. Uvloop's handle does not say so where that was past at its making."""
     last_s: float = -math.inf
     """When the last round came, by the loop's clock."""
     is_busy: bool = False
@@ -139,10 +141,10 @@ class _Line:
     def wait_until(self, due_s: float, then: Callable[[], None]) -> None:
         """Have `then` called at `due_s` of the loop's clock, or before."""
         if self.timer is not None:
-            if self.timer.when() <= due_s:
+            if self.due_s <= due_s:
                 return
             self.timer.cancel()
-        self.timer = asyncio.get_running_loop().call_at(due_s, then)
+        self.timer, self.due_s = asyncio.get_running_loop().call_at(due_s, then), due_s
 
     def end_wait(self) -> None:
         """Nothing waits for company any more."""

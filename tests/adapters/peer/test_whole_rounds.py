@@ -4,9 +4,11 @@ import asyncio
 from dataclasses import replace
 
 import pytest
+import uvloop
 
 from meshnode.base.errors import PeerUnavailable, ReplicaBehind
 from meshnode.base.ids import Generation, RepositoryId, RoundId
+from meshnode.peer import whole_rounds
 from meshnode.peer.whole_rounds import SLOW_CALLS_MAX, SUCCESSOR_MS, SUCCESSOR_MS_MAX, WholeRounds
 from meshnode.ports import StagePrepare, Vote, VoteKind
 from meshnode.v1 import replication_pb2 as pb
@@ -114,6 +116,20 @@ async def test_word_of_a_published_round_goes_by_itself_where_no_other_round_com
     await WholeRounds(node.call).commit(N2, KEY, ROUND_ID, Generation(2))
     ((published,),) = [request.published for request in node.requests]
     assert (published.round_id, published.generation) == (ROUND_ID, 2)
+
+
+def test_word_that_is_due_before_its_wait_has_begun_keeps_no_other_from_going(monkeypatch):
+    """So it is after a pause of the process. For a time that is past uvloop gives a handle that knows none."""
+    monkeypatch.setattr(whole_rounds, "COMPANY_MS", 0)
+    node = Node()
+    node.is_quick = True
+
+    async def run():
+        rounds = WholeRounds(node.call)
+        await asyncio.gather(*(rounds.commit(N2, KEY, RoundId(digit * 32), Generation(2)) for digit in "12"))
+
+    uvloop.run(run())
+    assert sum(len(request.published) for request in node.requests) == 2
 
 
 def test_word_of_published_rounds_waits_for_company_where_rounds_go_to_the_node_all_the_time():
