@@ -6,6 +6,7 @@ the proto that nobody serves is found at start-up, not by a client.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -89,6 +90,7 @@ class RpcServer:
             handlers.update(_handlers(methods_of({**SERVICES, **OF_SIDECARS}[name]), servicer, pipeline))
         handlers.update(_handlers(health_methods(), HealthServicer(activity, clock, names), pipeline))
         handlers.update(_handlers(reflection_methods(), Reflection(names), pipeline))
+        logging.getLogger("grpc._cython.cygrpc").addFilter(_is_more_than_a_client_gone)
         self._server = grpc.aio.server(
             handlers=(_RawHandlers(handlers),),
             options=server_options(),
@@ -119,6 +121,11 @@ class _RawHandlers(grpc.GenericRpcHandler):
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
         return self._handlers.get(handler_call_details.method)
+
+
+def _is_more_than_a_client_gone(record: logging.LogRecord) -> bool:
+    """An answer that could not be sent is an error to gRPC, with a traceback, unless it knows by then that the client has left."""
+    return not (record.exc_info and isinstance(record.exc_info[1], grpc.aio.InternalError))
 
 
 def _handlers(

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Callable
 
 import grpc
@@ -338,6 +339,16 @@ async def test_client_that_goes_away_in_the_middle_of_a_stream_leaves_nothing_be
         await asyncio.wait_for(site.transport.ended.wait(), 5)
         await _until(lambda: site.admission.running == 0)
     assert asyncio.all_tasks() == before
+
+
+async def test_last_answer_to_a_client_who_has_just_gone_is_no_error_in_the_log(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    """gRPC logs so where it hears of the failed send before it hears that the client has gone; no test can order the two."""
+    async with Site().calling("reader"):
+        for error in (grpc._cython.cygrpc.ExecuteBatchError("Failed execute_batch"), KeyError("a defect")):
+            logging.getLogger(grpc._cython.cygrpc.__name__).error("raised by servicer method", exc_info=error)
+    assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [KeyError]
 
 
 async def test_write_that_meets_a_client_who_has_just_gone_is_no_defect(caplog: pytest.LogCaptureFixture) -> None:
