@@ -28,7 +28,7 @@ from meshnode.git.replica.quarantine import open_quarantine, quarantine_environm
 from meshnode.git.replica.receive import GitReceive, check_whole
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.small_push import GitSmallPush, NamedTips, NoSurroundings, ReplicaSurroundings, held_of
-from meshnode.git.replica.small_room import SmallRoom
+from meshnode.git.replica.small_room import FIRST_BYTES_MAX, SmallRoom
 from meshnode.ports import Built, CatchUp, Objects, PackIngest, PackReceive, Sender, SmallPush, WholePack
 
 ANCESTRY_MS: Final = 60_000
@@ -145,7 +145,8 @@ class GitPackStore:
         self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()
     ) -> SmallPush | None:
         """Take a new repository's pack in without git; None where git has to look at it. Raises InvalidRequest."""
-        return await GitSmallPush.read(NoSurroundings(), data, object_format, tips, commits)
+        push = await GitSmallPush.read(NoSurroundings(), data, object_format, tips, commits)
+        return push if push is not None and push.stored_bytes <= FIRST_BYTES_MAX else None
 
     def release_small(self, key: ReplicaKey, round_id: RoundId) -> None:
         """Forget a small push. Idempotent."""

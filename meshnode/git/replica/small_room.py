@@ -9,6 +9,8 @@ from typing import Final
 
 FREE_BYTES_MAX: Final = 128 << 10
 """What each may have uncounted: no more than its pack may be, and their number has a limit."""
+FIRST_BYTES_MAX: Final = 2 * FREE_BYTES_MAX
+"""What the pack of a new repository may grow to by its deltas: every replica holds it uncounted until the round is over."""
 BYTES_MAX: Final = 96 << 20
 """What the others may have together. Their entries take up to as much again, and so do their bases for a moment."""
 WAIT_MS: Final = 20_000

@@ -223,6 +223,17 @@ async def test_a_first_push_needs_no_git_where_it_brings_all_that_it_leads_to(tm
     assert await stores.packs.read_first(b"", "sha1", [tip]) is None
 
 
+@pytest.mark.parametrize(("versions", "is_held"), [(10, True), (100, False)])
+async def test_a_first_push_whose_deltas_make_much_is_not_held_in_memory(tmp_path: Path, versions: int, is_held: bool) -> None:
+    base = make_file(Random(1).randbytes(8_000))
+    files = [make_file(base.body + b"%d" % number) for number in range(versions)]
+    root = make_tree({f"f{number:03}": file for number, file in enumerate([base, *files])})
+    first = make_commit(None, "first", root)
+    data = make_pack([first, root, base, *(Delta(base, file) for file in files)])
+    push = await open_stores(tmp_path, GitCommands()).packs.read_first(data, "sha1", [ObjectId(first.oid)])
+    assert (push is not None) == is_held
+
+
 async def test_a_replica_that_is_made_of_a_first_push_in_memory_is_whole_for_git(tmp_path: Path) -> None:
     stores, file = open_stores(tmp_path, GitCommands()), make_file(b"a")
     root = make_tree({"a": file})
