@@ -6,7 +6,6 @@ the proto that nobody serves is found at start-up, not by a client.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -17,6 +16,7 @@ from meshnode.auth.channel import server_options
 from meshnode.base.errors import InvariantViolated
 from meshnode.config.checks import CannotListen
 from meshnode.ports import Activity, Clock
+from meshnode.rpc.pipeline.intake import Intake
 from meshnode.rpc.pipeline.introspection import HEALTH, HealthServicer, Reflection, health_methods, reflection_methods
 from meshnode.rpc.pipeline.method import Method, methods_of
 from meshnode.rpc.pipeline.pipeline import Pipeline
@@ -61,9 +61,6 @@ OF_SIDECARS: Final[Mapping[str, ServiceDescriptor]] = {
 }
 """Services that only a sidecar has."""
 
-CALLS_AT_ONCE_MAX: Final = 4_096
-"""Calls that gRPC itself lets in, before a token was looked at; the rest is refused without reading a body."""
-
 
 class RpcServer:
     """A gRPC server over one set of servicers."""
@@ -90,19 +87,10 @@ class RpcServer:
             handlers.update(_handlers(methods_of({**SERVICES, **OF_SIDECARS}[name]), servicer, pipeline))
         handlers.update(_handlers(health_methods(), HealthServicer(activity, clock, names), pipeline))
         handlers.update(_handlers(reflection_methods(), Reflection(names), pipeline))
-        logging.getLogger("grpc._cython.cygrpc").addFilter(_is_more_than_a_client_gone)
-        self._server = grpc.aio.server(
-            handlers=(_RawHandlers(handlers),),
-            options=server_options(),
-            maximum_concurrent_rpcs=CALLS_AT_ONCE_MAX,
-        )
-        try:
-            if credentials is None:
-                self.port = self._server.add_insecure_port(address)
-            else:
-                self.port = self._server.add_secure_port(address, credentials)
-        except RuntimeError as error:
-            raise CannotListen("cannot listen for gRPC", address=address) from error
+        self._server = Intake(handlers, server_options())
+        self.port = self._server.listen(address, credentials)
+        if not self.port:
+            raise CannotListen("cannot listen for gRPC", address=address)
 
     async def start(self) -> None:
         """Begin to serve."""
@@ -110,22 +98,7 @@ class RpcServer:
 
     async def stop(self, grace_ms: int) -> None:
         """Take no new calls, let running ones end for `grace_ms`, then cancel them. Idempotent."""
-        await self._server.stop(grace_ms / 1000)
-
-
-class _RawHandlers(grpc.GenericRpcHandler):
-    """Finds the handler of a path; a path without one is UNIMPLEMENTED."""
-
-    def __init__(self, handlers: Mapping[str, grpc.RpcMethodHandler[Any, Any]]) -> None:
-        self._handlers = handlers
-
-    def service(self, handler_call_details: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler[Any, Any] | None:
-        return self._handlers.get(handler_call_details.method)
-
-
-def _is_more_than_a_client_gone(record: logging.LogRecord) -> bool:
-    """An answer that could not be sent is an error to gRPC, with a traceback, unless it knows by then that the client has left."""
-    return not (record.exc_info and isinstance(record.exc_info[1], grpc.aio.InternalError))
+        await self._server.stop(grace_ms)
 
 
 def _handlers(

@@ -224,7 +224,9 @@ async def test_a_first_push_needs_no_git_where_it_brings_all_that_it_leads_to(tm
 
 
 @pytest.mark.parametrize(("versions", "is_held"), [(10, True), (100, False)])
-async def test_a_first_push_whose_deltas_make_much_is_not_held_in_memory(tmp_path: Path, versions: int, is_held: bool) -> None:
+async def test_a_first_push_whose_deltas_make_much_is_not_held_in_memory(
+    tmp_path: Path, versions: int, is_held: bool
+) -> None:
     base = make_file(Random(1).randbytes(8_000))
     files = [make_file(base.body + b"%d" % number) for number in range(versions)]
     root = make_tree({f"f{number:03}": file for number, file in enumerate([base, *files])})
