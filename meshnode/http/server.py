@@ -28,15 +28,13 @@ from meshnode.engine.write.pack_admission import NODE_LIMIT, PackAdmission
 from meshnode.http.bounds import HttpBounds
 from meshnode.http.git_requests import GitRequests
 from meshnode.http.identity import REALM, Gate, TokenVerifier, find_no_keys
+from meshnode.http.listening import listen
 from meshnode.http.machine_pages import METHODS, MachinePages
 from meshnode.http.reply import ReplyWriter, pending_bytes
 from meshnode.http.status import Refused, answer_of
 from meshnode.ports import Activity, Transport
 from meshnode.telemetry.access import AccessLog
 from meshnode.telemetry.metrics import Metrics
-
-_BACKLOG: Final = 512
-"""Connections the kernel holds for us while a storm of clones arrives."""
 
 _HEADER_LINE_BYTES: Final = 8_190
 """Request line and each header; names are at most 255 bytes and tokens some hundred."""
@@ -91,7 +89,7 @@ class HttpServer:
             bounds=self._bounds,
         )
         self._runner: web.ServerRunner | None = None
-        self._site: web.TCPSite | None = None
+        self._listening: list[asyncio.Server] = []
         self._tasks: set[asyncio.Task[Any]] = set()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -130,27 +128,26 @@ class HttpServer:
         )
         runner = web.ServerRunner(server, shutdown_timeout=self._bounds.close_ms / 1_000)
         await runner.setup()
-        site = web.TCPSite(runner, self._host, self._port, backlog=_BACKLOG, ssl_context=self._tls)
         try:
-            await site.start()
+            self._listening = await listen(server, self._host, self._port, self._tls)
         except OSError as error:
             await runner.cleanup()
             raise CannotListen(
                 "cannot listen for http", address=f"{self._host}:{self._port}", cause=error.strerror
             ) from error
-        self._port = int(runner.addresses[0][1])
-        self._runner, self._site = runner, site
+        self._port = int(self._listening[0].sockets[0].getsockname()[1])
+        self._runner = runner
 
     async def stop(self, drain_ms: int) -> None:
         """Stop accepting, wait at most `drain_ms` for requests and answers in flight, cut the rest off, close. Idempotent."""
-        runner, site = self._runner, self._site
-        self._runner = self._site = None
-        if runner is None or site is None:
+        runner, self._runner = self._runner, None
+        if runner is None:
             return
         self._is_stopping = True
         try:
             ends_at = asyncio.get_running_loop().time() + drain_ms / 1_000
-            await site.stop()
+            for listening in self._listening:
+                listening.close()
             if await self._is_idle_within(drain_ms):
                 await _until_taken(runner, ends_at)
             else:

@@ -1,0 +1,36 @@
+"""Listens so that connections that came together are accepted together.
+
+Uvloop accepts one connection of a socket in each turn of the loop, and git opens one for each push. So a socket is watched under several
+descriptors, each of which accepts one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import ssl
+from collections.abc import Callable
+from typing import Final
+
+ACCEPTS: Final = 16
+"""Connections to one address that are accepted in one turn."""
+_BACKLOG: Final = 512
+"""Connections the kernel holds for us while a storm of clones arrives."""
+
+
+async def listen(
+    protocol: Callable[[], asyncio.BaseProtocol], host: str, port: int, tls: ssl.SSLContext | None
+) -> list[asyncio.Server]:
+    """Accept connections until all of these are closed. Raises OSError, with none left open."""
+    loop = asyncio.get_running_loop()
+    servers = [await loop.create_server(protocol, host, port, backlog=_BACKLOG, ssl=tls)]
+    try:
+        for bound in [*servers[0].sockets] * (ACCEPTS - 1):
+            same = socket.socket(fileno=os.dup(bound.fileno()))
+            servers.append(await loop.create_server(protocol, sock=same, backlog=_BACKLOG, ssl=tls))
+    except BaseException:
+        for server in servers:
+            server.close()
+        raise
+    return servers
