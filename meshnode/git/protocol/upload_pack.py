@@ -58,7 +58,7 @@ _CONFIG: Final = ("uploadpack.allowFilter=true", "uploadpack.allowAnySHA1InWant=
 """Lets a partial clone fetch the objects that it left out by protocol 0 and 1 too; protocol 2 always does."""
 _FETCH_CONFIG: Final = (*_CONFIG, "pack.window=4")
 """Small pushes are stored whole, so git looks for their deltas for each fetch. With its window of ten, following a flood takes up to twice as
-long, and the packs of real projects are at most a seventh smaller; with two, a file may miss its last version."""
+long, and the packs of real projects are at most a seventh smaller; with two, some were four times as large."""
 _CLONE_CONFIG: Final = (*_CONFIG, "pack.window=2")
 """Git looks for deltas between the objects of different packs anew for each clone. Nearly all that it finds are between neighbours: with
 its window of ten, the pack of a repository of source code is 1 % smaller and takes half as long again."""
