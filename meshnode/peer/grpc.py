@@ -20,13 +20,11 @@ from meshnode.base.ids import Generation, NodeId, ObjectId, RepositoryId, RoundI
 from meshnode.base.iterators import close
 from meshnode.config import ReplicationSettings
 from meshnode.core.formats import SHARED_ROUNDS
-from meshnode.core.repair import REPLAYED_ROUNDS_MAX
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.peer.channels import ChannelFactory, Channels
 from meshnode.peer.liveness import HEALTH
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.ports import (
-    MISSED_PACK_BYTES_MAX,
     Membership,
     MissedRounds,
     ReplicaDescription,
@@ -38,9 +36,10 @@ from meshnode.ports import (
 )
 from meshnode.telemetry.logs import CONTEXT
 from meshnode.v1 import replication_pb2 as pb
+from meshnode.wire.history import HistoryAssembler, check_next
 from meshnode.wire.message import parse
 from meshnode.wire.replicas import SnapshotAssembler, description_of
-from meshnode.wire.rounds import RoundAssembler, key_message
+from meshnode.wire.rounds import key_message
 from meshnode.wire.stage import open_message, stage_messages, vote_of
 from meshnode.wire.status import error_from_call
 from meshnode.wire.transport import REQUEST_ID_KEY
@@ -49,8 +48,6 @@ from meshnode.wire.whole_rounds import is_short
 _SERVICE: Final = "/mesh.v1.ReplicationService/"
 
 OIDS_PER_MESSAGE: Final = 20_000
-ROUNDS_MAX: Final = 10_000
-"""Rounds of one history answer; replicas keep about a thousand."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -156,26 +153,14 @@ class GrpcPeers:
     async def _read_history(
         self, node: NodeId, key: ReplicaKey, after: Generation, *, with_packs: bool
     ) -> MissedRounds:
-        request = pb.ReadHistoryRequest(key=key_message(key), after=after, with_packs=with_packs).SerializeToString()
-        assembler = RoundAssembler()
-        rounds: list[Round] = []
-        packs: dict[RoundId, bytes] = {}
-        async with self._stream(node, "ReadHistory", request, self._timeouts.read_ms) as stream:
+        request = pb.ReadHistoryRequest(key=key_message(key), after=after, with_packs=with_packs, in_batches=True)
+        assembler = HistoryAssembler(key, after)
+        async with self._stream(node, "ReadHistory", request.SerializeToString(), self._timeouts.read_ms) as stream:
             async for body in stream:
                 with _believing(node):
-                    message = parse(pb.ReadHistoryResponse, body)
-                    round_ = assembler.add(message.round, is_complete=message.complete)
-                    if len(rounds) >= ROUNDS_MAX:
-                        raise InvalidRequest("history is too long for one answer", rounds_max=ROUNDS_MAX)
-                    if round_ is not None:
-                        _check_next(round_, key, Generation(after + len(rounds)))
-                        rounds.append(round_)
-                        if 0 < len(message.pack) <= MISSED_PACK_BYTES_MAX and len(rounds) <= REPLAYED_ROUNDS_MAX:
-                            packs[round_.round_id] = message.pack
+                    assembler.add(parse(pb.ReadHistoryResponse, body))
         with _believing(node):
-            if not assembler.is_empty:
-                raise InvalidRequest("history ends within a round")
-        return MissedRounds(rounds, packs)
+            return assembler.finish()
 
     async def snapshot(self, node: NodeId, key: ReplicaKey) -> ReplicaSnapshot:
         """State and references of the peer's replica at one generation."""
@@ -188,7 +173,7 @@ class GrpcPeers:
         with _believing(node):
             history = assembler.history()
             for base, round_ in enumerate(history):
-                _check_next(round_, key, Generation(base))
+                check_next(round_, key, Generation(base))
             state, refs = await in_background(assembler.size, assembler.finish)
             return ReplicaSnapshot(state, refs, history, assembler.serves_users)
 
@@ -326,13 +311,6 @@ def _fetch_messages(key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[
 async def _iterate(bodies: Iterator[bytes]) -> AsyncIterator[bytes]:
     for body in bodies:
         yield body
-
-
-def _check_next(round_: Round, key: ReplicaKey, base: Generation) -> None:
-    if round_.key != key or round_.base_generation != base:
-        raise InvalidRequest(
-            "history has a gap or another repository's round", expected=base, found=round_.base_generation
-        )
 
 
 @contextmanager

@@ -247,24 +247,28 @@ class DescribeReplicaResponse(_message.Message):
     def __init__(self, found: _Optional[bool] = ..., generation: _Optional[int] = ..., round_id: _Optional[str] = ..., refs_digest: _Optional[str] = ..., digest_on_disk: _Optional[str] = ..., object_digest: _Optional[str] = ..., problems: _Optional[_Iterable[str]] = ..., ref_count: _Optional[int] = ..., size_bytes: _Optional[int] = ..., consistent_since_s: _Optional[int] = ..., activity: _Optional[str] = ..., prepared: _Optional[_Iterable[str]] = ..., prepared_known: _Optional[bool] = ...) -> None: ...
 
 class ReadHistoryRequest(_message.Message):
-    __slots__ = ("key", "after", "with_packs")
+    __slots__ = ("key", "after", "with_packs", "in_batches")
     KEY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     WITH_PACKS_FIELD_NUMBER: _ClassVar[int]
+    IN_BATCHES_FIELD_NUMBER: _ClassVar[int]
     key: ReplicaKey
     after: int
     with_packs: bool
-    def __init__(self, key: _Optional[_Union[ReplicaKey, _Mapping]] = ..., after: _Optional[int] = ..., with_packs: _Optional[bool] = ...) -> None: ...
+    in_batches: bool
+    def __init__(self, key: _Optional[_Union[ReplicaKey, _Mapping]] = ..., after: _Optional[int] = ..., with_packs: _Optional[bool] = ..., in_batches: _Optional[bool] = ...) -> None: ...
 
 class ReadHistoryResponse(_message.Message):
-    __slots__ = ("round", "complete", "pack")
+    __slots__ = ("round", "complete", "pack", "before")
     ROUND_FIELD_NUMBER: _ClassVar[int]
     COMPLETE_FIELD_NUMBER: _ClassVar[int]
     PACK_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_FIELD_NUMBER: _ClassVar[int]
     round: Round
     complete: bool
     pack: bytes
-    def __init__(self, round: _Optional[_Union[Round, _Mapping]] = ..., complete: _Optional[bool] = ..., pack: _Optional[bytes] = ...) -> None: ...
+    before: _containers.RepeatedCompositeFieldContainer[Round]
+    def __init__(self, round: _Optional[_Union[Round, _Mapping]] = ..., complete: _Optional[bool] = ..., pack: _Optional[bytes] = ..., before: _Optional[_Iterable[_Union[Round, _Mapping]]] = ...) -> None: ...
 
 class ReadSnapshotRequest(_message.Message):
     __slots__ = ("key",)

@@ -15,7 +15,7 @@ from meshnode.base.ids import Generation, NodeId, RefsDigest, RoundId
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.nodes import Node
 from meshnode.core.round import WriteKind
-from meshnode.peer.grpc import ROUNDS_MAX, GrpcPeers, PeerTimeouts
+from meshnode.peer.grpc import GrpcPeers, PeerTimeouts
 from meshnode.peer.memory import MemoryPeers
 from meshnode.ports import (
     MISSED_PACK_BYTES_MAX,
@@ -33,6 +33,7 @@ from meshnode.ports import (
     VoteKind,
     WholePack,
 )
+from meshnode.wire.history import ROUNDS_MAX
 from meshnode.wire.status import promises_nothing_written
 from tests.unit.rpc.fakes import FakeMembership, FakeReplication, node_entry, some_description
 from tests.unit.rpc.harness import Site

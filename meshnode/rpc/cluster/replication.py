@@ -18,9 +18,10 @@ from meshnode.rpc.cluster.accounts import Accounts
 from meshnode.rpc.cluster.whole_rounds import WholeRoundVotes
 from meshnode.rpc.pipeline.call import Answer, Call, first_message
 from meshnode.v1 import replication_pb2 as pb
+from meshnode.wire.history import history_messages
 from meshnode.wire.reads import generation_of
 from meshnode.wire.replicas import description_message, snapshot_messages
-from meshnode.wire.rounds import key_of, round_messages
+from meshnode.wire.rounds import key_of
 from meshnode.wire.stage import CHUNK_BYTES_MAX, StageReader, vote_message
 
 OIDS_MAX: Final = 2_000_000
@@ -72,10 +73,8 @@ class ReplicationServicer:
             missed = await self._replication.missed(key, after)
         else:
             missed = MissedRounds(await self._replication.history(key, after), {})
-        for round_ in missed.rounds:
-            for message, is_complete in round_messages(round_):
-                pack = missed.packs.get(round_.round_id) if is_complete else None
-                yield pb.ReadHistoryResponse(round=message, complete=is_complete, pack=pack)
+        for message in history_messages(missed, in_batches=request.in_batches):
+            yield message
 
     async def read_snapshot(self, requests: AsyncIterator[pb.ReadSnapshotRequest], call: Call) -> AsyncIterator[Answer]:
         """State and references at one generation."""
