@@ -18,6 +18,7 @@ from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk
 from meshnode.git.process.failure import has_unread
 from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.connectivity import REFERENCES_MIN, Connectivity
+from meshnode.git.replica.delta_search import WINDOW
 from meshnode.git.replica.foreign_bases import ForeignBases
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS, GitIngest, index_arguments
 from meshnode.git.replica.journal import HASH_BYTES
@@ -187,7 +188,7 @@ class GitPackStore:
         if await self._replicas.load(key) is None:
             raise RepositoryNotFound("replica is not on this node", repository=key.repository)
         process = await self._commands.open(
-            ["pack-objects", "--revs", "--thin", "--stdout", "--delta-base-offset", "-q"],
+            ["pack-objects", "--revs", "--thin", "--stdout", "--delta-base-offset", f"--window={WINDOW}", "-q"],
             git_dir=self._replicas.layout.repository(key),
             environment=_PLAIN,
             deadline_ms=PACK_DEADLINE_MS,
