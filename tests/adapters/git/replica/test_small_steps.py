@@ -234,6 +234,15 @@ async def test_a_replica_that_is_only_promised_is_there_for_whoever_looks(node: 
     assert await node.store.list_replicas() == []
 
 
+async def test_to_drop_a_round_that_was_never_kept_costs_no_sync(node: Node) -> None:
+    await node.push()
+    await node.push()
+    node.syncs()
+    await node.store.discard(KEY, "f" * 32)
+    assert node.syncs() == []
+    await node.check(2)
+
+
 @pytest.mark.parametrize(
     ("number", "kind", "error"), [(errno.ENOSPC, "write", Overloaded), (errno.EIO, "sync", Corrupt)]
 )
