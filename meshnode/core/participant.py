@@ -97,9 +97,14 @@ Effect = Journal | Apply | Drop | Grant | Store | Refuse | FenceRound | Repair
 
 
 def on_prepare(
-    position: Position, prepared: Iterable[Round], round_: Round, refs: Mapping[RefName, RefValue]
+    position: Position,
+    prepared: Iterable[Round],
+    round_: Round,
+    refs: Mapping[RefName, RefValue],
+    *,
+    will_fetch: bool = False,
 ) -> list[Effect]:
-    """Decide on a Prepare. `refs` are those of `position`.
+    """Decide on a Prepare. `refs` are those of `position`. `will_fetch`: a repair that has not begun will bring this round too.
 
     Effects of the form [Apply, ...] without an answer mean: apply, then ask again with the new position.
     """
@@ -121,6 +126,8 @@ def on_prepare(
     path = published_path(position, journal, round_.base_round_id)
     if path:
         return [Apply(step) for step in path]
+    if will_fetch:
+        return [Refuse("replica waits for its repair")]
     if len(journal) >= STORED_ROUNDS_MAX:
         return [Refuse("too many rounds stored already"), Repair("far behind")]
     return [Journal(round_), Store(f"replica is at generation {position.generation}"), Repair("behind")]

@@ -27,6 +27,11 @@ from meshnode.core.round import Round, WriteKind
 REPLAYED_ROUNDS_MAX: Final = 8
 """One fetch for all of them costs less than to replay more."""
 REPLAYED_EDITS_MAX: Final = 200
+HISTORY_PAGE: Final = 200
+"""Rounds that a peer tells of at once."""
+CAUGHT_UP_ROUNDS: Final = 5_000
+CAUGHT_UP_EDITS: Final = 100_000
+"""With so many of either in memory, no further page is read before the fetch."""
 
 
 class RepairStep(Enum):
@@ -96,6 +101,12 @@ def is_connected_history(position: Position, history: Sequence[Round]) -> bool:
             return False
         at = Position(step.generation, step.round_id)
     return bool(history)
+
+
+def wants_next_page(missed: Sequence[Round]) -> bool:
+    """Whether the peer may have more rounds than these, and one fetch is to bring those too."""
+    has_room = len(missed) < CAUGHT_UP_ROUNDS and sum(len(one.edits) for one in missed) < CAUGHT_UP_EDITS
+    return has_room and len(missed) % HISTORY_PAGE == 0
 
 
 def is_replayable(missed: Sequence[Round]) -> bool:

@@ -229,6 +229,7 @@ class NodeEngine:
             replicas=self.replicas,
             on_damaged=self._on_damaged,
             on_foreign=(lone.note_foreign, self.peers.note_foreign),
+            is_repair_waiting=self._is_repair_waiting,
             meter=world.meter,
         )
         self._pace = FillPace(self.site, self.membership, self.records, self.activity, rebalance)
@@ -542,6 +543,9 @@ class NodeEngine:
 
     def _on_repair(self, key: ReplicaKey, reason: str) -> None:
         self.repairs.enqueue(key, reason)
+
+    def _is_repair_waiting(self, key: ReplicaKey) -> bool:
+        return self.repairs.is_waiting(key)
 
     def _on_left(self) -> None:
         self.departure.look_again()

@@ -20,7 +20,7 @@ from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
 from meshnode.base.waits import note_left_alone
 from meshnode.core import participant as rules
 from meshnode.core.inheritance import spell_out
-from meshnode.core.repair import is_replayable, tips_of
+from meshnode.core.repair import HISTORY_PAGE, REPLAYED_ROUNDS_MAX, is_replayable, tips_of
 from meshnode.core.round import EDITS_MAX, ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.meter import Meter
 from meshnode.engine.replica.replicas import Replicas, position_of
@@ -47,7 +47,6 @@ SHORT_HISTORY: Final = 32
 """Rounds that go along with a snapshot: for a repository so small a second call would be a quarter of the work."""
 FEW_REFS: Final = 500
 """With more, the rounds that made them are too large to go along, and would be read twice."""
-HISTORY_PAGE: Final = 200
 
 
 class Participant:
@@ -60,9 +59,11 @@ class Participant:
         replicas: Replicas,
         on_damaged: Callable[[ReplicaKey, str], None],
         on_foreign: Sequence[Callable[[Round], None]],
+        is_repair_waiting: Callable[[ReplicaKey], bool],
         meter: Meter,
     ) -> None:
         """`on_foreign` are told of each round that another node wants a vote on."""
+        self._is_repair_waiting = is_repair_waiting
         self._on_foreign = on_foreign
         self._own = own
         self._replicas = replicas
@@ -191,7 +192,11 @@ class Participant:
                 position = position_of(state)
                 refs = {} if state is None or not state.generation else (await disk.reader.references(key)).refs
                 prepared = () if state is None else state.prepared
-                effects = await in_background(len(round_.edits), rules.on_prepare, position, prepared, round_, refs)
+                is_far = round_.base_generation - position.generation > REPLAYED_ROUNDS_MAX
+                will_fetch = is_far and self._is_repair_waiting(key)
+                effects = await in_background(
+                    len(round_.edits), rules.on_prepare, position, prepared, round_, refs, will_fetch=will_fetch
+                )
                 if any(isinstance(effect, rules.Grant) for effect in effects) and await replicas.lacks(round_, refs):
                     await disk.store.discard(key, round_.round_id)
                     return Vote(kind=VoteKind.REFUSED, generation=position.generation, reason="an object is not here")

@@ -20,9 +20,10 @@ from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, NodeId, ObjectId, RefName, RefValue, RoundId
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.core.participant import Position
 from meshnode.core.record import Record
 from meshnode.core.refs import digest_of, refs_after
-from meshnode.core.repair import is_connected_history, oids_among
+from meshnode.core.repair import is_connected_history, oids_among, wants_next_page
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.meter import Meter
 from meshnode.engine.replica.pace import FillPace
@@ -114,8 +115,18 @@ class Synchroniser:
         """The rounds that lead on from where the replica stands; None where the source has none, or they delete it."""
         on_phase("repairing: reading missed writes")
         missed = await self.peers.missed(source, key, state.generation)
-        is_deleted = any(step.kind is WriteKind.DELETE for step in missed.rounds)
-        return missed if is_connected_history(position_of(state), missed.rounds) and not is_deleted else None
+        return missed if _leads_on(position_of(state), missed.rounds) else None
+
+    async def _read_on(self, key: ReplicaKey, source: NodeId, first_page: Sequence[Round]) -> list[Round]:
+        """These rounds and those behind them, as far as they lead on."""
+        rounds = list(first_page)
+        while wants_next_page(rounds):
+            last = rounds[-1]
+            page = await self.peers.history(source, key, last.generation)
+            if not _leads_on(Position(last.generation, last.round_id), page):
+                break
+            rounds += page
+        return rounds
 
     async def _apply_missed(self, key: ReplicaKey, source: NodeId, missed: MissedRounds) -> bool:
         """Apply what the journal holds of them, or else what can be replayed; whether that was anything."""
@@ -137,7 +148,7 @@ class Synchroniser:
             return False
         if await self._apply_missed(key, source, missed):
             return True
-        history = missed.rounds
+        history = await self._read_on(key, source, missed.rounds)
         local = await self._local_snapshot(key)
         if local is None:
             return False
@@ -319,7 +330,10 @@ def _own_damage() -> Iterator[None]:
         raise NotWholeError(str(error)) from error
 
 
+def _leads_on(position: Position, rounds: Sequence[Round]) -> bool:
+    """Whether there are rounds that go on from there, and none of them deletes the repository."""
+    return is_connected_history(position, rounds) and all(step.kind is not WriteKind.DELETE for step in rounds)
+
+
 def _refs_after_all(refs: Mapping[RefName, RefValue], history: Sequence[Round]) -> Mapping[RefName, RefValue]:
-    for step in history:
-        refs = refs_after(refs, step.edits)
-    return refs
+    return refs_after(refs, (edit for step in history for edit in step.edits))
