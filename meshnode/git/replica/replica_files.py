@@ -38,6 +38,7 @@ from meshnode.git.replica.joined_packs import join_packs
 from meshnode.git.replica.journal import drop_record, read_journal
 from meshnode.git.replica.last_run import LastRunNotes
 from meshnode.git.replica.packed_keys import PackedKeys
+from meshnode.git.replica.recent_rounds import RecentRounds
 from meshnode.git.replica.request_keys import RequestKeys
 from meshnode.git.replica.snapshot import SNAPSHOTS_MAX, SnapshotCache, snapshot_after, snapshot_of
 from meshnode.git.replica.state import decode_state, in_journal_order, state_after
@@ -75,6 +76,7 @@ class ReplicaFiles:
         self.step = step
         self.snapshots = SnapshotCache()
         self.request_keys = RequestKeys()
+        self.recent_rounds = RecentRounds()
         self.upkept: list[ReplicaKey] = []
         """Once for each that is inside `at_upkeep`."""
         self._quarantines: dict[tuple[ReplicaKey, RoundId], Path] = {}
@@ -234,6 +236,7 @@ class ReplicaFiles:
         self._states.drop(key)
         self.snapshots.drop(key)
         self.request_keys.forget(key)
+        self.recent_rounds.forget(key)
         self._alone[1].discard(key.repository)
 
     async def has_dependents(self, key: ReplicaKey) -> bool:

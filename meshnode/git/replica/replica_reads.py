@@ -56,6 +56,9 @@ class GitReplicaReader:
 
     async def history(self, key: ReplicaKey, after: Generation, limit: int = 200) -> list[Round]:
         """Applied rounds after a generation. Raises RepositoryNotFound, Corrupt."""
+        state = await self._replicas.load_state(key)
+        if state is not None and (recent := self._replicas.recent_rounds.after(state, after)) is not None:
+            return recent[:limit]
         state = await self._state(key, may_join=False)
         if after >= state.generation:
             return []

@@ -284,6 +284,7 @@ class GitReplicaStore:
             after = state_after(state, round_)
             await self._move_snapshot(round_, round_.edits if tags is None else tags)
             self._replicas.request_keys.note(round_)
+            self._replicas.recent_rounds.note(journalled)
             self._replicas.remember(after)
             return after
 
