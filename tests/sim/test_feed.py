@@ -95,6 +95,31 @@ def test_every_node_tells_every_write_in_order_also_one_without_a_replica() -> N
     play(story)
 
 
+def test_followers_at_a_node_without_a_replica_share_one_call_whichever_of_them_leaves() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        peers, calls, is_free = cluster.engine("n4").peers, [], asyncio.Event()
+        history = peers.history
+
+        async def held(*question):
+            calls.append(question)
+            await is_free.wait()
+            return await history(*question)
+
+        peers.history, peers.describe = held, None
+        async with following(cluster, "n4") as first, following(cluster, "n4") as second:
+            await asyncio.gather(first.begin(), second.begin())
+            leaving, staying = (asyncio.ensure_future(one.generations(1)) for one in (first, second))
+            await cluster.set_ref("n1", NAME, oid(1))
+            await cluster.clock.sleep(1_000)
+            leaving.cancel()
+            await asyncio.wait([leaving])
+            is_free.set()
+            assert (await staying, len(calls)) == ([2], 1)
+
+    play(story)
+
+
 def test_resuming_tells_what_was_missed_and_what_is_new() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
@@ -215,7 +240,8 @@ def test_repository_that_was_deleted_meanwhile_is_told_as_gone_to_those_who_knew
     play(story)
 
 
-def test_history_that_nobody_remembers_is_a_gap_and_following_goes_on() -> None:
+@pytest.mark.parametrize("at", ["n1", "n4"])
+def test_history_that_nobody_remembers_is_a_gap_and_following_goes_on(at: str) -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
         repository = await id_of(cluster)
@@ -224,7 +250,7 @@ def test_history_that_nobody_remembers_is_a_gap_and_following_goes_on() -> None:
         for node in cluster.nodes.values():
             for replica in node.disk.replicas.values():
                 replica.history.clear()
-        async with following(cluster, "n1", resume={repository: Generation(0)}) as follow:
+        async with following(cluster, at, resume={repository: Generation(0)}) as follow:
             event = await follow.next()
             assert isinstance(event, Gap)
             assert (event.after, event.position.generation) == (0, record.generation)

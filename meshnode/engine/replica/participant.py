@@ -325,6 +325,10 @@ class Participant:
     async def history(self, key: ReplicaKey, after: Generation) -> list[Round]:
         """Applied rounds after a generation, without a gap; a fork's first one with an edit for each reference."""
         await self._make_current(key)
+        return await self.history_as_applied(key, after)
+
+    async def history_as_applied(self, key: ReplicaKey, after: Generation) -> list[Round]:
+        """`history` of a replica that is ready, for a caller that has seen to how far it is."""
         reader = self._replicas.disk.reader
         rounds = await reader.history(key, after, HISTORY_PAGE)
         if not rounds or not rounds[0].inherited:
