@@ -11,6 +11,7 @@ import pytest
 
 from meshnode.base.errors import (
     CatalogUnavailable,
+    Fenced,
     MeshError,
     OutcomeUnknown,
     Overloaded,
@@ -21,6 +22,7 @@ from meshnode.base.ids import NodeId, RepositoryName
 from meshnode.base.iterators import closing
 from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX
+from meshnode.engine.write.push_attempts import OVERTAKEN_MAX
 from meshnode.ports import RemoteTransport, TransportReply, TransportRequest
 from tests.sim.memory_cluster import MAIN, MemoryCluster, play_on_five
 from tests.sim.pushes import Command, in_pieces, push, push_bytes, request
@@ -59,6 +61,13 @@ async def unable(_answer: AsyncIterator[bytes], body: AsyncIterator[bytes]) -> M
     return ReplicaBehind("no consistent replica here")
 
 
+async def overtaken(_answer: AsyncIterator[bytes], body: AsyncIterator[bytes]) -> MeshError:
+    """Lose the round against another leader's."""
+    async for _ in body:
+        pass
+    return Fenced("another write took this round's place")
+
+
 async def while_asked(_answer: AsyncIterator[bytes], body: AsyncIterator[bytes]) -> MeshError:
     """Go away with the push before it is said that it is taken."""
     return await at_once(_answer, body)
@@ -88,7 +97,7 @@ class Leaders:
         async with closing(answer):
             if self._endings:
                 error = await self._endings.pop(0)(answer, body)
-                if isinstance(error, ReplicaBehind):
+                if isinstance(error, ReplicaBehind | Fenced):
                     yield b"ng: cannot lead"
                 raise error
             async for data in answer:
@@ -157,6 +166,18 @@ def test_after_three_leaders_git_is_told_what_happened() -> None:
         assert await cluster.read("n1", NAME) is None
         report, leaders = await push_elsewhere(cluster, [(MAIN, "", A)], *[unable] * 10, front="n5")
         assert report == "ng: cannot lead", "leaders that are behind are asked for three seconds"
+
+    play_on_five(story)
+
+
+def test_rounds_that_are_overtaken_use_up_no_leaders_and_have_a_limit_of_their_own() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        report, leaders = await push_elsewhere(cluster, [(MAIN, "", A)], *[overtaken] * 20, front="n5")
+        assert (report, len(leaders.asked)) == ("ng: cannot lead", OVERTAKEN_MAX)
+        endings = [unable, *[overtaken] * (OVERTAKEN_MAX - 1), at_once]
+        report, _ = await push_elsewhere(cluster, [(MAIN, "", A)], *endings, front="n5")
+        assert f"ok {MAIN}" in report
 
     play_on_five(story)
 

@@ -17,7 +17,6 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import replace
-from itertools import count
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -43,6 +42,8 @@ from meshnode.ports import Clock, PushOutcome, PushProtocol, TransportReply, Tra
 log = logging.getLogger("meshnode.engine")
 
 ATTEMPTS_MAX: Final = 3
+OVERTAKEN_MAX: Final = 8
+"""Attempts whose round lost against another, which are counted apart: nobody failed. Under overload two nodes may lead for seconds."""
 
 AGAIN: Final = (OutcomeUnknown, ReplicaBehind, Fenced, QuorumLost, ReadOnly, CatalogUnavailable)
 """How an attempt ends after which another one may well succeed."""
@@ -102,6 +103,8 @@ class PushAttempts:
         self._suspect = suspect
         self._asked: list[NodeId] = []
         """Leaders that failed."""
+        self._counts = [0, 0]
+        """Attempts that failed, and those that were overtaken."""
         self._clock = clock
         self._began_ms = clock.monotonic_ms()
         self._meter = meter
@@ -126,7 +129,7 @@ class PushAttempts:
     async def _run(self) -> AsyncGenerator[bytes, None]:
         """Keep-alives as they come, and a report once its leader has stood by it to the end."""
         report: list[bytes] = []
-        for attempt in count(1):
+        while True:
             report = []
             try:
                 async for data in self._reply.body:
@@ -142,7 +145,7 @@ class PushAttempts:
                     break
                 self._note(error)
                 await close(self._reply.body)
-                are_all_asked = attempt >= ATTEMPTS_MAX
+                are_all_asked = self._count(error)
                 is_stalled = isinstance(error, _TOO_FEW) or (isinstance(error, ReplicaBehind) and self._unknown is None)
                 is_last = not isinstance(error, AGAIN) or (are_all_asked and not is_stalled)
                 if is_last or not await self._ask_next(error, is_later=are_all_asked or isinstance(error, _TOO_FEW)):
@@ -156,6 +159,12 @@ class PushAttempts:
         self.outcome.is_over = True
         for data in report:
             yield data
+
+    def _count(self, error: MeshError) -> bool:
+        """Count an attempt that ended so; whether that makes as many as there are to be."""
+        is_overtaken = isinstance(error, Fenced)
+        self._counts[is_overtaken] += 1
+        return self._counts[is_overtaken] >= (OVERTAKEN_MAX if is_overtaken else ATTEMPTS_MAX)
 
     def _note(self, error: MeshError) -> None:
         if isinstance(error, AGAIN) and not isinstance(error, Fenced):
