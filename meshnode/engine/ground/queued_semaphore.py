@@ -66,7 +66,7 @@ class QueuedSemaphore:
             self._taken += 1
             return
         if len(self._line) >= self._queue_max():
-            raise self.overloaded("too many requests wait")
+            raise self.overloaded("too many requests wait; try again later")
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._line.append(turn)
         try:

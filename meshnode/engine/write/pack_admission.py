@@ -113,4 +113,4 @@ class PackAdmission:
                     await current.acquire()
                     held.append(current)
         except TimeoutError as error:
-            raise current.overloaded("no place became free in time") from error
+            raise current.overloaded("no place became free in time; try again later") from error
