@@ -33,7 +33,8 @@ from meshnode.base.ids import ObjectId
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
-from meshnode.git.replica.packs import open_pack, pack_names
+from meshnode.git.replica.pack_names import pack_names
+from meshnode.git.replica.packs import open_pack
 from meshnode.ports import OBJECTS_MISSING, OBJECTS_UNREACHED
 
 CHECK_MS: Final = 3_600_000

@@ -27,7 +27,8 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
 from meshnode.git.replica.connectivity import NewPack
 from meshnode.git.replica.object_checks import READ_BY_GIT, is_plain_file, split_tree
-from meshnode.git.replica.packs import open_pack, pack_names
+from meshnode.git.replica.pack_names import pack_names
+from meshnode.git.replica.packs import open_pack
 from meshnode.ports import ObjectKind, Objects, RawObject
 
 OBJECTS_MAX: Final = 200

@@ -1,24 +1,14 @@
-"""Tells which packs a directory has, how large and how new they are, and whether one has all that others have."""
+"""Tells which packs a directory has, and how large and how new they are."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from contextlib import suppress
-from heapq import merge
 from pathlib import Path
-from typing import Final
 
-from meshnode.base.errors import Corrupt
 from meshnode.core.upkeep import PackFacts
-from meshnode.git.disk.durable import Place
-from meshnode.git.replica.packs import pack_names
-
-_INDEXES_AT_ONCE: Final = 64
-"""Indexes that are open together while a new pack is held against them."""
-_MAGIC: Final = b"\377tOc\0\0\0\2"
-_COUNT_AT: Final = 8 + 255 * 4
-_NAMES_AT: Final = 8 + 256 * 4
+from meshnode.git.replica.pack_names import HEAD_BYTES, count_in
 
 
 def files_in(directory: Path) -> set[str]:
@@ -53,12 +43,9 @@ def _count_in(index: str) -> int:
     """How many objects an index names. Raises Corrupt."""
     descriptor = os.open(index, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        head = os.read(descriptor, _NAMES_AT)
+        return count_in(os.read(descriptor, HEAD_BYTES), index)
     finally:
         os.close(descriptor)
-    if len(head) < _NAMES_AT or not head.startswith(_MAGIC):
-        raise Corrupt("pack index is damaged", path=os.path.basename(index))
-    return int.from_bytes(head[_COUNT_AT:], "big")
 
 
 def graph_of(objects: Path) -> Path:
@@ -78,19 +65,3 @@ def _changed_ns(path: Path) -> int:
         return path.stat().st_mtime_ns
     except FileNotFoundError:
         return 0
-
-
-def first_missing(made: Place, old: Sequence[Place], hash_bytes: int) -> str:
-    """An object of the old packs' indexes that the new one lacks, in hex; "" for none.
-
-    All of them are in order, so they are read side by side: of ten million objects none is held in memory.
-    """
-    beyond = b"\xff" * (hash_bytes + 1)
-    for start in range(0, len(old), _INDEXES_AT_ONCE):
-        have, found = pack_names(made, hash_bytes), b""
-        for oid in merge(*(pack_names(index, hash_bytes) for index in old[start : start + _INDEXES_AT_ONCE])):
-            while found < oid:
-                found = next(have, beyond)
-            if found != oid:
-                return oid.hex()
-    return ""

@@ -311,32 +311,13 @@ def _size(delta: bytes, at: int) -> tuple[int, int]:
     raise Corrupt("delta has a length that is none")
 
 
-def pack_names(index: Place, hash_bytes: int) -> Iterator[bytes]:
-    """The ids of all objects of a pack, in order, out of its index. Raises Corrupt where it is damaged."""
-    try:
-        data = _read_or_map(index)
-    except ValueError:
-        data = b""
-    try:
-        if len(data) < _NAMES or data[:8] != _MAGIC:
-            raise Corrupt("pack index is cut short or of an unknown version", path=os.path.basename(index))
-        count = struct.unpack_from(">I", data, _FANOUT + 255 * 4)[0]
-        if len(data) < _NAMES + count * (hash_bytes + 8) + 2 * hash_bytes:
-            raise Corrupt("pack index is cut short", path=os.path.basename(index))
-        for at in range(_NAMES, _NAMES + count * hash_bytes, hash_bytes):
-            yield data[at : at + hash_bytes]
-    finally:
-        if isinstance(data, mmap.mmap):
-            data.close()
-
-
 @contextmanager
 def open_pack(pack: Place, index: Place, hash_bytes: int) -> Iterator[PackFile]:
     """Open a pack and its index. Raises Corrupt where they are damaged; both were checked when they came in."""
     opened: list[mmap.mmap | bytes] = []
     try:
         for path in (pack, index):
-            opened.append(_read_or_map(path))  # noqa: PERF401 - the first one is closed where the second one fails
+            opened.append(read_or_map(path))  # noqa: PERF401 - the first one is closed where the second one fails
         with open_pack_of(opened[0], opened[1], hash_bytes) as found:
             yield found
     except ValueError as error:
@@ -365,7 +346,7 @@ class open_pack_of:  # noqa: N801 - used as a function is, a dozen times for a w
             raise Corrupt("pack or index is cut short") from error
 
 
-def _read_or_map(path: Place) -> mmap.mmap | bytes:
+def read_or_map(path: Place) -> mmap.mmap | bytes:
     """Raises ValueError: the file is empty."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:

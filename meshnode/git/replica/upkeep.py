@@ -38,7 +38,8 @@ from meshnode.git.replica.delta_search import WINDOW, DeltaSearch
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
 from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.journal import HASH_BYTES, read_journal
-from meshnode.git.replica.pack_directory import files_in, first_missing, graph_of, list_packs, names_in, touch_graph
+from meshnode.git.replica.pack_directory import files_in, graph_of, list_packs, names_in, touch_graph
+from meshnode.git.replica.pack_names import first_missing
 from meshnode.git.replica.prepared_packs import is_worth_preparing, prepare_packs
 from meshnode.git.replica.refs import has_loose, pack_loose
 from meshnode.git.replica.removal import tidy_after_upkeep

@@ -21,7 +21,7 @@ from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Change
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.delta_search import PACKS_MIN
-from meshnode.git.replica.pack_directory import first_missing
+from meshnode.git.replica.pack_names import first_missing
 from meshnode.git.replica.stores import APPLY_OBJECTS, Stores
 from tests.adapters.git.floods import add_flood
 from tests.adapters.git.processes import children
@@ -98,7 +98,8 @@ def write_index(path: Path, names: list[bytes]) -> Path:
     return path
 
 
-def test_a_missing_object_is_found_without_holding_all_names(tmp_path: Path) -> None:
+def test_a_missing_object_is_found_without_holding_all_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("meshnode.git.replica.pack_names.NAMES_AT_ONCE", 100)
     names = sorted(hashlib.sha1(b"%d" % number, usedforsecurity=False).digest() for number in range(5_000))
     made = write_index(tmp_path / "made", names)
     old = [write_index(tmp_path / f"old{part}", names[part::70]) for part in range(70)]
@@ -109,9 +110,15 @@ def test_a_missing_object_is_found_without_holding_all_names(tmp_path: Path) -> 
         assert tracemalloc.get_traced_memory()[1] < 100_000
     finally:
         tracemalloc.stop()
-    for gone in (0, 2_345, 4_999):
+    for gone in (0, 99, 100, 2_345, 4_999):
         made = write_index(tmp_path / "made", names[:gone] + names[gone + 1 :])
         assert first_missing(made, old, 20) == names[gone].hex()
+    assert first_missing(write_index(tmp_path / "made", []), old, 20) == names[0].hex()
+    assert first_missing(old[0], [write_index(tmp_path / "twice", sorted(names[::70] * 3))], 20) == ""
+    for place in (50, 99):
+        swapped = [*names[:place], names[place + 1], names[place], *names[place + 2 :]]
+        with pytest.raises(Corrupt, match="out of order"):
+            first_missing(write_index(tmp_path / "made", swapped), old[:1], 20)
 
 
 async def test_packs_that_were_not_chosen_stay_as_they_are(git_disk: GitTestDisk) -> None:
