@@ -12,7 +12,7 @@ from meshnode.engine.replica import participant
 from tests.sim.memory_cluster import MAIN
 from tests.sim.pushes import push
 from tests.sim.test_cluster import NAME, A, play
-from tests.sim.test_replay import Source, heal, miss_two
+from tests.sim.test_replay import Slow, heal, miss_two
 
 PAGE = 10
 
@@ -58,16 +58,8 @@ def test_rounds_are_kept_while_the_fetch_runs_and_not_while_it_waits_for_a_slot(
         for name in names:
             await push_branches(cluster, name, range(repair.REPLAYED_ROUNDS_MAX + 1))
         fetches, is_free = [], asyncio.Event()
-
-        class Slow(Source):
-            async def fetch_objects(self, key, wants, haves):
-                chunks = super().fetch_objects(key, wants, haves)
-                await is_free.wait()
-                async for chunk in chunks:
-                    yield chunk
-
         for node in ("n1", "n2"):
-            cluster.replications[node] = Slow(cluster.replications[node], fetches, lambda missed: missed)
+            cluster.replications[node] = Slow(cluster.replications[node], fetches, is_free)
         await cluster.restart("n3")
         await cluster.clock.sleep(5_000)
         for name in names:

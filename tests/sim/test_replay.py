@@ -37,6 +37,20 @@ class Source:
         return self._inner.fetch_objects(key, wants, haves)
 
 
+class Slow(Source):
+    """Its fetches are counted at once, and go on when `is_free` is set."""
+
+    def __init__(self, inner, fetches, is_free, alter=lambda missed: missed):
+        super().__init__(inner, fetches, alter)
+        self._is_free = is_free
+
+    async def fetch_objects(self, key, wants, haves):
+        chunks = super().fetch_objects(key, wants, haves)
+        await self._is_free.wait()
+        async for chunk in chunks:
+            yield chunk
+
+
 async def miss_two(cluster: MemoryCluster) -> None:
     await cluster.create("n1", NAME)
     await push(cluster, "n1", NAME, [(MAIN, "", A)])
@@ -139,18 +153,11 @@ def test_replays_wait_for_no_fetch_and_fetches_keep_to_their_slots():
             await push(cluster, "n1", name, [(MAIN, "", A)])
         fetches, is_free = [], asyncio.Event()
 
-        class Slow(Source):
-            async def fetch_objects(self, key, wants, haves):
-                chunks = super().fetch_objects(key, wants, haves)
-                await is_free.wait()
-                async for chunk in chunks:
-                    yield chunk
-
         def only_small(missed):
             return missed if missed.rounds[0].name == NAME else MissedRounds(missed.rounds, {})
 
         for node in ("n1", "n2"):
-            cluster.replications[node] = Slow(cluster.replications[node], fetches, only_small)
+            cluster.replications[node] = Slow(cluster.replications[node], fetches, is_free, only_small)
         await cluster.restart("n3")
         await cluster.clock.sleep(1_000)
         assert not (await cluster.record(NAME)).inconsistent
