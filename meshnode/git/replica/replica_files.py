@@ -76,7 +76,7 @@ class ReplicaFiles:
         self.step = step
         self.snapshots = SnapshotCache()
         self.request_keys = RequestKeys()
-        self.recent_rounds = RecentRounds()
+        self.recent_rounds = RecentRounds(replication)
         self.upkept: list[ReplicaKey] = []
         """Once for each that is inside `at_upkeep`."""
         self._quarantines: dict[tuple[ReplicaKey, RoundId], Path] = {}

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from meshnode.git.replica import recent_rounds
+from meshnode.config import ReplicationSettings
+from meshnode.git.replica import history, recent_rounds
 from tests.adapters.git.replica.test_deferred_files import ALL, busy
 from tests.adapters.git.replica.test_small_steps import Node, node
 from tests.contract.replica_fixtures import KEY
@@ -36,6 +37,14 @@ async def test_memory_and_file_tell_the_same_from_each_generation(busy: Node, mo
     questions = [(after, most) for after in reversed(range(ALL + 8)) for most in (1, 200)]
     told = [await busy.stores.reader.history(KEY, *one) for one in questions]
     assert told == [busy.replicas.history(KEY).after(*one) for one in questions]
+
+
+async def test_no_round_is_told_that_the_file_has_forgotten(busy: Node, monkeypatch) -> None:
+    monkeypatch.setattr(history, "_CHECK_EVERY", ALL + 4)
+    busy.replication = ReplicationSettings(history_rounds=2)
+    busy.start()
+    await follow(busy, 4)
+    assert [len(await busy.stores.reader.history(KEY, ALL + back)) for back in (3, 2, 1)] == [1, 2, 0]
 
 
 async def test_rounds_of_the_line_before_a_rebase_are_not_told(busy: Node) -> None:
