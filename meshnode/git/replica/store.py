@@ -326,6 +326,8 @@ class GitReplicaStore:
 
     async def _discard(self, key: ReplicaKey, round_id: RoundId) -> None:
         await drop_quarantine(self._replicas, key, round_id)
+        if not self._replicas.is_replica(key):
+            return
         async with self._replicas.lock(key):
             state = await self._replicas.load_locked(key, is_step=True)
         if state is None or all(one.round_id != round_id for one in state.prepared):
