@@ -6,13 +6,14 @@ import asyncio
 
 import pytest
 
+from meshnode.base.errors import PeerUnavailable
 from meshnode.config import ReplicationSettings
 from meshnode.core import repair
 from meshnode.engine.replica import participant
 from tests.sim.memory_cluster import MAIN
 from tests.sim.pushes import push
 from tests.sim.test_cluster import NAME, A, play
-from tests.sim.test_replay import Slow, heal, miss_two
+from tests.sim.test_replay import Slow, Source, heal, miss_two
 
 PAGE = 10
 
@@ -42,6 +43,29 @@ def test_one_fetch_brings_as_many_pages_as_there_is_room_for(monkeypatch, caplog
         await push_branches(cluster, NAME, range(rounds - 2))
         await heal(cluster)
         assert [record.rounds for record in caplog.records if record.msg == "catch_up"] == passes
+
+    play(story)
+
+
+def test_a_source_that_goes_away_between_two_pages_leaves_the_rest_to_another(monkeypatch):
+    for module in (participant, repair):
+        monkeypatch.setattr(module, "HISTORY_PAGE", PAGE)
+
+    async def story(cluster):
+        await miss_two(cluster)
+        await push_branches(cluster, NAME, range(2 * PAGE))
+        errors = [PeerUnavailable("gone")]
+
+        class Leaving(Source):
+            async def history(self, key, after):
+                if errors:
+                    raise errors.pop()
+                return await self._inner.history(key, after)
+
+        for node in ("n1", "n2"):
+            cluster.replications[node] = Leaving(cluster.replications[node], [], lambda missed: missed)
+        assert await heal(cluster) == 1
+        assert not errors
 
     play(story)
 
