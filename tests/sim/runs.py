@@ -171,7 +171,9 @@ class _Run:
             await asyncio.sleep(0.1)
 
     async def _write_once_more(self) -> None:
-        """A write to every repository is acknowledged; a late change of its configuration may refuse one."""
+        """A write to every repository is acknowledged. A late change of its configuration may refuse one, and so may a replica
+        whose damage shows only by this use: the next try waits for its repair.
+        """
         for number, name in enumerate(self._plan.repositories):
             leader = self._plan.nodes.index(self._replicas_of(name)[0])
             for attempt in range(LAST_TRIES):
@@ -179,6 +181,7 @@ class _Run:
                 await self._clients.do(operation)
                 if self._clients.endings.get(f"op{operation.number}") == [Ending.DONE]:
                     break
+                await self._wait_until_finished(SERVE_MS)
             else:
                 self._world.auditor.violate(f"no write to {name} after all faults ended")
 
