@@ -25,6 +25,7 @@ from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.records import RecordAt
 from meshnode.engine.replica.own_faults import check_files, own_faults_first
+from meshnode.engine.write.broken_tips import find_reasons
 from meshnode.engine.write.edits import new_tips
 from meshnode.engine.write.ref_policy import check_input_size
 from meshnode.engine.write.shared_rounds import (
@@ -63,9 +64,6 @@ MakeDeliveryDraft = Callable[[RecordAt, RefsSnapshot, bool], Awaitable[Draft | N
 class PackRefused(InvalidRequest):
     """Git would not take the pack itself, whatever it was to be used for."""
 
-
-LOOKS_MAX: Final = 200
-"""Most looks at parts of a push that is not whole, to find out which; what is undecided then is refused."""
 
 LeaveOut = Callable[[Mapping[RefName, str]], bool]
 """Told which references cannot have their new values, and why; whether the others are wanted."""
@@ -367,23 +365,3 @@ async def _chained(pieces: Sequence[bytes], rest: AsyncIterator[bytes] | None) -
     if rest is not None:
         async for data in rest:
             yield data
-
-
-async def find_reasons(ingest: PackIngest, edits: Sequence[RefEdit], error: InvalidRequest) -> dict[RefName, str]:
-    """Why new values are not whole, of those that are not. `error` is what was said of all together."""
-    reasons: dict[RefName, str] = {}
-    waiting = [(edits, error)]
-    looks = 0
-    while waiting:
-        group, refusal = waiting.pop()
-        if len(group) == 1 or looks >= LOOKS_MAX:
-            reasons.update(dict.fromkeys((edit.name for edit in group), refusal.message))
-            continue
-        for half in (group[: len(group) // 2], group[len(group) // 2 :]):
-            looks += 1
-            oids, commits = await in_background(len(half), new_tips, half)
-            try:
-                await ingest.check_connected(oids, commits=commits)
-            except InvalidRequest as found:
-                waiting.append((half, found))
-    return reasons

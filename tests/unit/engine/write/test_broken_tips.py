@@ -10,7 +10,7 @@ import pytest
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import ObjectId, RefName, RefValue
 from meshnode.core.refs import RefEdit
-from meshnode.engine.write.delivery import LOOKS_MAX, find_reasons
+from meshnode.engine.write.broken_tips import LOOKS_MAX, find_reasons
 from meshnode.ports import PackIngest
 
 
