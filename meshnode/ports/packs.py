@@ -86,8 +86,25 @@ class SmallPush(Protocol):
         ...
 
 
+class KeptPack(Protocol):
+    """A pack as it came, which outlasts its quarantine."""
+
+    def read(self) -> AsyncIterator[bytes]:
+        """Its bytes from the beginning, in chunks of at most 512 KiB."""
+        ...
+
+    async def close(self) -> None:
+        """Let go of it."""
+        ...
+
+
 class PackIngest(Protocol):
     """A pack on its way in at the coordinator: bytes go to git, which indexes and checks them."""
+
+    @property
+    def checksum(self) -> bytes:
+        """What the pack ended with as it came, once `finish` has taken it."""
+        ...
 
     async def write(self, chunk: bytes) -> None:
         """Take the next bytes of the raw pack stream; waits while git is behind.
@@ -141,6 +158,10 @@ class PackIngest(Protocol):
         Raises:
             RefConflict: they do not; whoever looks at them again knows what to bring.
         """
+        ...
+
+    async def keep(self) -> KeptPack:
+        """Hold on to a finished pack, whatever becomes of the quarantine."""
         ...
 
     async def close(self) -> None:

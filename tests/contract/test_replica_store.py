@@ -617,6 +617,25 @@ async def test_a_pack_of_no_objects_is_none(disk: Disk) -> None:
         await stores.store.prepare(replace(round_, has_pack=True))
 
 
+async def test_a_pack_that_is_kept_reads_as_it_came_when_its_quarantine_is_gone(disk: Disk) -> None:
+    stores, objects = disk.open(), disk.objects
+    writes = await created(stores)
+    await write(stores, writes, writes.update({MAIN: objects.first}), disk.pack([objects.first]))
+    round_id = writes.update({}).round_id
+    for pack in (disk.pack([objects.third], [objects.first]), disk.empty_pack, b""):
+        arriving = await stores.packs.open_ingest(KEY, round_id, "sha1")
+        for start in range(0, len(pack), 7):
+            await arriving.write(pack[start : start + 7])
+        await arriving.finish()
+        kept = await arriving.keep()
+        await arriving.close()
+        await stores.store.discard(KEY, round_id)
+        assert arriving.checksum == pack[-20:]
+        for _ in range(2):
+            assert b"".join([chunk async for chunk in kept.read()]) == pack
+        await kept.close()
+
+
 async def test_a_participant_gets_the_same_pack_from_raw_bytes_fix_and_index(disk: Disk) -> None:
     stores = disk.open()
     writes = await created(stores)

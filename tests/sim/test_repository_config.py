@@ -218,6 +218,18 @@ def test_a_repetition_of_a_push_that_was_allowed_is_answered_as_done_though_it_n
     play(story)
 
 
+def test_what_is_packed_anew_of_a_push_that_is_not_whole_does_not_count_towards_its_size() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        pack = b"PACK" + bytes(8) + A.encode() + b" " + b"." * 200_000
+        await configure(cluster, "n2", {"receive.maxInputSize": str(len(pack))})
+        report = await push(cluster, "n1", NAME, [(MAIN, "", A), (TOPIC, "", B)], pack=pack)
+        assert f"ng {TOPIC} objects are missing" in report
+        assert f"ok {MAIN}" in report
+
+    play(story)
+
+
 @pytest.mark.parametrize("look_bytes", [1 << 16, 1 << 30])
 def test_a_pack_that_is_too_large_is_refused_while_it_comes_or_in_the_slot(
     look_bytes: int, monkeypatch: pytest.MonkeyPatch

@@ -6,7 +6,9 @@
 Where some of the new values are not whole and the rest is wanted, the rest is packed anew and goes the same way from the
 beginning: what only the others lead to ends with the first try, here and at every replica.
 
-Until the round is sent, whoever runs a delivery may be cancelled and nothing is left; from then on (`is_deciding`) it
+A round that another one overtakes goes that way again too, with the pack as it came: its sender need not have it any more.
+
+Until a round is sent, whoever runs a delivery may be cancelled and nothing is left; from then on (`is_deciding`) it
 ends by itself and must not be.
 """
 
@@ -17,8 +19,8 @@ from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import InvalidRequest
-from meshnode.base.ids import Generation, ObjectId, RefName, RepositoryName
+from meshnode.base.errors import Fenced, InvalidRequest
+from meshnode.base.ids import Generation, ObjectId, RefName, RepositoryName, RoundId
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit
@@ -36,9 +38,10 @@ from meshnode.engine.write.shared_rounds import (
     SmallWrite,
 )
 from meshnode.engine.write.shipping import Shipment
-from meshnode.engine.write.writer import Draft, Request, Writer
+from meshnode.engine.write.writer import ATTEMPTS_MAX, Draft, Request, Writer
 from meshnode.ports import (
     Built,
+    KeptPack,
     PackFix,
     PackIngest,
     RefsSnapshot,
@@ -53,7 +56,6 @@ from meshnode.ports import (
 CHUNK_BYTES: Final = 512 << 10
 """Size of the messages between nodes; a stream's cost goes by messages up to about this size."""
 
-_CHECKSUM_BYTES_MAX: Final = 32
 LOOK_BYTES: Final = 16 << 20
 """How much of a pack comes between two looks at how much may."""
 
@@ -101,18 +103,25 @@ class Delivery:
         self.pack_id = ""
         """Checksum of the pack that came; known when the draft and the request are made."""
         self.is_deciding = False
-        self.round_id = writer.new_round_id()
+        self.is_abandoned = False
+        """Nobody waits any more: a round that is overtaken is the last one."""
+        self._round_ids = [writer.new_round_id()]
         self._size_bytes = 0
         """Size of the pack, as it came."""
-        self._end = b""
-        """The last bytes of the pack."""
         self._ingest_checked: PackIngest | None = None
         """What took in the pack that came, once that was checked."""
+        self._kept: KeptPack | None = None
+        """The pack that came, until the delivery ends."""
 
     @classmethod
     def to(cls, writer: Writer, record: Record) -> Delivery:
         """One write to a repository that exists."""
         return cls(writer, record, record.name, record.key, record.object_format)
+
+    @property
+    def round_id(self) -> RoundId:
+        """Id of the round that is being made, or was made last."""
+        return self._round_ids[-1]
 
     async def run(
         self,
@@ -129,7 +138,7 @@ class Delivery:
         """Take the objects in, check that the new values of `edits` are whole, and write what `make_draft` says.
 
         `shared`: where the write may wait for others, if it is small; one that creates its repository goes whole, and alone.
-        `edits` and `deleted` then name every reference that it may change, and `make_draft` may be called again. `shallow`:
+        `edits` and `deleted` then name every reference that it may change. `make_draft` may be called again. `shallow`:
         commits at which the sender's history ends. `leave_out` None: one value that is not whole refuses the write. None where
         the draft found nothing to do.
 
@@ -138,7 +147,6 @@ class Delivery:
             MeshError: as `Writer.write`.
         """
         writer, key = self._writer, self.key
-        first = self.round_id
         line: AbstractAsyncContextManager[None] = nullcontext()
         is_small = len(edits) + len(deleted) <= SHARED_CHANGES_MAX
         whole: WholePack | None = None
@@ -155,19 +163,20 @@ class Delivery:
             if head is not None and whole is None:
                 line = shared.at_git.place(self._name)
         await self._catch_up()
+        counted = None if pack is None else self._counted(pack)
         try:
             async with line, own_faults_first(writer.replicas, key):
-                return await self._try(
-                    whole or pack, edits, make_draft, make_request, shallow=shallow, leave_out=leave_out
+                return await self._persist(
+                    whole or counted, edits, make_draft, make_request, shallow=shallow, leave_out=leave_out
                 )
         except _NotWhole as found:
             assert leave_out is not None
             rest = [edit for edit in edits if edit.name not in found.reasons] if leave_out(found.reasons) else []
-            self.round_id = writer.new_round_id()
+            self._round_ids.append(writer.new_round_id())
             again = found.ingest.pack_of((await in_background(len(rest), new_tips, rest))[0]) if rest else None
-            return await self._try(again, rest, make_draft, make_request)
+            return await self._persist(again, rest, make_draft, make_request)
         finally:
-            for round_id in {first, self.round_id}:
+            for round_id in self._round_ids:
                 if round_id != self.round_id or not self.is_deciding:
                     await writer.replicas.clean_up(writer.replicas.disk.store.discard(key, round_id))
 
@@ -243,6 +252,34 @@ class Delivery:
         self.pack_id, self._size_bytes = small.pack_id, small.size_bytes
         return packs.join([small], self._object_format)
 
+    async def _persist(
+        self,
+        pack: AsyncIterator[bytes] | WholePack | None,
+        edits: Sequence[RefEdit],
+        make_draft: MakeDeliveryDraft,
+        make_request: Callable[[], Awaitable[Request]],
+        *,
+        shallow: Collection[ObjectId] = (),
+        leave_out: LeaveOut | None = None,
+    ) -> WriteResult | None:
+        """`_try`, again where the round is overtaken. Not a create: its id is never used again once it was fenced off."""
+        try:
+            for _ in range(1, ATTEMPTS_MAX):
+                try:
+                    return await self._try(pack, edits, make_draft, make_request, shallow=shallow, leave_out=leave_out)
+                except Fenced:
+                    if self._record is None or self.is_abandoned:
+                        raise
+                self.is_deciding, self._ingest_checked = False, None
+                self._round_ids.append(self._writer.new_round_id())
+                self._record = (await self._writer.base(self.key))[0]
+                pack = None if self._kept is None else self._kept.read()
+            return await self._try(pack, edits, make_draft, make_request, shallow=shallow, leave_out=leave_out)
+        finally:
+            kept, self._kept = self._kept, None
+            if kept is not None:
+                await kept.close()
+
     async def _try(
         self,
         pack: AsyncIterator[bytes] | WholePack | None,
@@ -310,41 +347,43 @@ class Delivery:
                     await check_files(self._writer.replicas, self.key)
                     raise _NotWhole(ingest, await find_reasons(ingest, edits, error)) from error
                 self._ingest_checked = ingest if fix is not None else None
+            if self._kept is None and self._record is not None:
+                self._kept = await ingest.keep()
             return fix is not None
         finally:
             await ingest.close()
 
-    def _name_of(self, fix: PackFix) -> str:
+    def _name_of(self, ingest: PackIngest, fix: PackFix) -> str:
         """What a repetition of the pack is recognised by, whoever takes it in: the checksum that it came with. Older programs
         know a pack only as git has completed it.
         """
         if not self._writer.membership.settings().allows(SHARED_ROUNDS):
             return fix.pack_id
-        return self._end[-len(fix.pack_id) // 2 :].hex()
+        return ingest.checksum.hex()
 
     async def _ingest(self, ingest: PackIngest, pack: AsyncIterator[bytes], shipment: Shipment) -> PackFix | None:
         try:
             async for data in pack:
-                await self._count(len(data))
-                self._end = (self._end + data[-_CHECKSUM_BYTES_MAX:])[-_CHECKSUM_BYTES_MAX:]
                 for start in range(0, len(data), CHUNK_BYTES):
                     chunk = data[start : start + CHUNK_BYTES]
                     await ingest.write(chunk)
                     await shipment.offer(StageChunk(chunk))
             fix = await ingest.finish()
             if fix is not None:
-                self.pack_id = self.pack_id or self._name_of(fix)
+                self.pack_id = self.pack_id or self._name_of(ingest, fix)
                 await shipment.ship_index(ingest, StageFix(fix))  # completed over there while this node checks on
                 await ingest.check_limits()
         except InvalidRequest as error:
             raise PackRefused(error.message, **error.fields) from error
         return fix
 
-    async def _count(self, size_bytes: int) -> None:
+    async def _counted(self, pack: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         """Look now and then how large a pack may be while it comes. The write slot decides; this saves the bytes."""
-        before, self._size_bytes = self._size_bytes, self._size_bytes + size_bytes
-        if self._record is not None and self._size_bytes // LOOK_BYTES != before // LOOK_BYTES:
-            check_input_size((await self._writer.records.read(self.key)).config, self._size_bytes)
+        async for data in pack:
+            before, self._size_bytes = self._size_bytes, self._size_bytes + len(data)
+            if self._record is not None and self._size_bytes // LOOK_BYTES != before // LOOK_BYTES:
+                check_input_size((await self._writer.records.read(self.key)).config, self._size_bytes)
+            yield data
 
 
 async def _begin(pack: AsyncIterator[bytes]) -> tuple[bytes | None, AsyncIterator[bytes]]:

@@ -311,7 +311,7 @@ class GitTransport:
             if run.obstacle is not None:
                 raise run.obstacle
         finally:
-            if not task.done() and not run.is_deciding:
+            if not task.done() and run.abandon():
                 task.cancel()
                 await asyncio.wait({task})
 

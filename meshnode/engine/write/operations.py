@@ -84,8 +84,7 @@ class ApiOperations:
             try:
                 return await asyncio.shield(task)
             except asyncio.CancelledError:
-                run.is_abandoned = True
-                if not run.is_deciding:
+                if run.abandon():
                     task.cancel()
                     await asyncio.wait({task})
                 raise
@@ -107,10 +106,13 @@ class _Run:
         self.is_abandoned = False
         """Nobody waits any more, and the workshop is gone: no further attempt."""
 
-    @property
-    def is_deciding(self) -> bool:
-        """Whether a round may be on its way, so that this must not be cancelled."""
-        return self._delivery is not None and self._delivery.is_deciding
+    def abandon(self) -> bool:
+        """Note that nobody waits any more; whether this may be cancelled, which it must not be while a round is on its way."""
+        self.is_abandoned = True
+        if self._delivery is None:
+            return True
+        self._delivery.is_abandoned = True
+        return not self._delivery.is_deciding
 
     async def run(self, record: Record) -> OperationResult:
         """`record` was read for this operation; it will do for the first attempt, unless another one writes before."""

@@ -83,10 +83,10 @@ class PushRun:
         self.obstacle: MeshError | None = None
         """Why this node could not bring the push to an end; another attempt may."""
 
-    @property
-    def is_deciding(self) -> bool:
-        """From here on the push must not be cancelled."""
-        return self._delivery.is_deciding
+    def abandon(self) -> bool:
+        """Note that nobody waits any more; whether the push may be cancelled, which it must not be while a round is on its way."""
+        self._delivery.is_abandoned = True
+        return not self._delivery.is_deciding
 
     async def run(self) -> bytes:
         """Do the push; the report for the client, whatever happened. Raises only where nothing can be reported."""

@@ -136,6 +136,20 @@ def join(pushes: Iterable[SmallPush]) -> WholePack:
     return WholePack(data=pack.data, fix=fix, index=pack.index)
 
 
+@dataclass(frozen=True, slots=True)
+class MemoryKeptPack:
+    """`KeptPack` in memory."""
+
+    data: bytes
+
+    async def read(self) -> AsyncIterator[bytes]:
+        """All of it."""
+        yield self.data
+
+    async def close(self) -> None:
+        """Nothing is held."""
+
+
 class MemoryIngest:
     """`PackIngest` in memory."""
 
@@ -155,6 +169,11 @@ class MemoryIngest:
         self._arrival = _Arrival(check_space, pack_bytes_max)
         self._pack: MemoryPack | None = None
         self.object_format = object_format
+
+    @property
+    def checksum(self) -> bytes:
+        """The last bytes, where a real pack has it."""
+        return bytes(self._arrival.data[-_CHECKSUM_BYTES:])
 
     async def write(self, chunk: bytes) -> None:
         """Take bytes of the pack. Raises Overloaded."""
@@ -196,6 +215,10 @@ class MemoryIngest:
 
     async def check_again(self) -> None:
         """Nothing: objects lead nowhere here."""
+
+    async def keep(self) -> MemoryKeptPack:
+        """The bytes that came."""
+        return MemoryKeptPack(bytes(self._arrival.data))
 
     async def pack_of(self, tips: Collection[ObjectId]) -> AsyncIterator[bytes]:
         """A pack of those of the tips that came."""

@@ -38,6 +38,7 @@ from meshnode.git.protocol.fork_boundary import ForkBoundary
 from meshnode.git.replica.connectivity import Connectivity, NewPack, not_a_commit
 from meshnode.git.replica.in_memory_connectivity import find_footing
 from meshnode.git.replica.journal import HASH_BYTES, find_complete_pack
+from meshnode.git.replica.kept_pack import KeptFile
 from meshnode.git.replica.pack_limits import PackGate, memory_refusal
 from meshnode.git.replica.packs import open_pack
 from meshnode.git.replica.quarantine import Quarantine
@@ -104,6 +105,7 @@ class GitIngest:
         self._bytes_syncing = 0
         """How many bytes of the pack the disk was told to begin with."""
         self._head = b""
+        self.checksum = b""
         self._index: Path | None = None
         self._is_self_contained = False
         """Whatever an object of the pack reaches came with the pack."""
@@ -124,6 +126,8 @@ class GitIngest:
             raise Overloaded("pack is too large", bytes_max=self._bytes_max)
         if len(self._head) < _HEADER_BYTES:
             self._head += chunk[: _HEADER_BYTES - len(self._head)]
+        length = HASH_BYTES[self._quarantine.object_format]
+        self.checksum = (self.checksum + chunk[-length:])[-length:]
         if self._gate is not None and not (chunk := self._gate.admit(chunk)):
             return
         try:
@@ -226,6 +230,13 @@ class GitIngest:
                 await self.check_connected(self._tips)
         except InvalidRequest as error:
             raise RefConflict(error.message, **error.fields) from error
+
+    async def keep(self) -> KeptFile:
+        """Open the file, which git has only given another header and another end."""
+        kept = KeptFile(self._head, self.checksum)
+        if self._index is not None:
+            await kept.open(self._index.with_suffix(".pack"), self._bytes_raw - len(self.checksum))
+        return kept
 
     async def close(self) -> None:
         """Stop git; remove the quarantine unless it is complete."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
 import zlib
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -260,6 +261,25 @@ async def test_references_that_go_forward_are_no_reason_to_check_a_pack_again(ne
     pack = git_disk.pack([objects.third], [objects.first])
     await write(stores, writes, writes.update({MAIN: objects.third}), pack)
     assert await arriving._stands_firm()  # type: ignore[attr-defined]
+    await stores.store.discard(KEY, ROUND)
+
+
+async def test_thin_pack_is_kept_without_what_git_has_completed_it_with(git_disk: GitTestDisk) -> None:
+    stores, _ = await replica(git_disk)
+    pack, _ = thin_pack_of_a_root(git_disk, git_disk.objects.first)
+    arriving = await stores.packs.open_ingest(KEY, ROUND, "sha1")
+    await arriving.write(pack)
+    fix = await arriving.finish()
+    assert fix.header != pack[:12]
+    kept = await arriving.keep()
+    await arriving.close()
+    assert b"".join([chunk async for chunk in kept.read()]) == pack
+    (file,) = git_disk.data.rglob(f"pack-{fix.pack_id}.pack")
+    file.chmod(0o600)
+    os.truncate(file, 20)
+    with pytest.raises(Corrupt, match="shorter than it was"):
+        [chunk async for chunk in kept.read()]
+    await kept.close()
     await stores.store.discard(KEY, ROUND)
 
 
