@@ -229,6 +229,7 @@ class NodeEngine:
             replicas=self.replicas,
             on_damaged=self._on_damaged,
             on_foreign=(lone.note_foreign, self.peers.note_foreign),
+            during_pack=lone.foreign_pack,
             is_repair_waiting=self._is_repair_waiting,
             meter=world.meter,
         )

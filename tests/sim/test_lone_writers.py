@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -92,6 +93,36 @@ def test_a_push_that_meets_a_lone_writers_at_another_node_is_written_as_well() -
         assert await asyncio.gather(led_by(cluster, own, 10), led_by(cluster, usual, 11)) == [own, usual]
         await cluster.wait_until_consistent(NAME)
         assert {branch(10), branch(11)} <= (await cluster.read_all(own, NAME)).keys()
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_broken_off", [False, True])
+def test_a_lone_writer_leaves_the_lead_to_the_node_that_a_large_pack_comes_from(*, is_broken_off: bool) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        usual, own, _ = await nodes(cluster)
+        assert [await led_by(cluster, own, number) for number in range(1, 4)][-1] == own
+        body, goes_on = push_bytes([(branch(99), "", oid(99))], padding=2 << 20), asyncio.Event()
+
+        async def slowly() -> AsyncIterator[bytes]:
+            yield body[: 1 << 20]
+            await goes_on.wait()
+            yield body[1 << 20 :]
+
+        async def large() -> bytes:
+            reply = await cluster.engine(usual).transport.receive_pack(request(NAME), slowly())
+            return b"".join([data async for data in reply.body])
+
+        pushing = asyncio.create_task(large())
+        await cluster.clock.sleep(100)
+        assert {await led_by(cluster, own, number) for number in range(10, 20)} == {usual}
+        if is_broken_off:
+            pushing.cancel()
+        else:
+            goes_on.set()
+            assert f"ok {branch(99)}".encode() in await pushing
+        await cluster.clock.sleep(100)
+        assert [await led_by(cluster, own, number) for number in range(30, 34)][-1] == own
 
     play(story)
 

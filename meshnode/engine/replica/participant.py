@@ -11,12 +11,12 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import aclosing, suppress
+from contextlib import AbstractContextManager, ExitStack, aclosing, suppress
 from typing import Final, assert_never
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
-from meshnode.base.ids import Generation, NodeId, ObjectId, RoundId
+from meshnode.base.ids import Generation, NodeId, ObjectId, RepositoryId, RoundId
 from meshnode.base.waits import note_left_alone
 from meshnode.core import participant as rules
 from meshnode.core.inheritance import spell_out
@@ -59,10 +59,12 @@ class Participant:
         replicas: Replicas,
         on_damaged: Callable[[ReplicaKey, str], None],
         on_foreign: Sequence[Callable[[Round], None]],
+        during_pack: Callable[[RepositoryId], AbstractContextManager[None]],
         is_repair_waiting: Callable[[ReplicaKey], bool],
         meter: Meter,
     ) -> None:
-        """`on_foreign` are told of each round that another node wants a vote on."""
+        """`on_foreign` are told of each round that another node wants a vote on, `during_pack` lasts as long as one that sends a pack ahead."""
+        self._during_pack = during_pack
         self._is_repair_waiting = is_repair_waiting
         self._on_foreign = on_foreign
         self._own = own
@@ -77,11 +79,13 @@ class Participant:
         receive: PackReceive | None = None
         fix_bytes = 0
         is_complete = False
+        during = ExitStack()
         try:
             async for message in messages:
                 match message:
                     case StageChunk(data):
                         if receive is None:
+                            during.enter_context(self._during_pack(opening.key.repository))
                             receive = await self._replicas.disk.packs.open_receive(
                                 opening.key, opening.round_id, opening.object_format
                             )
@@ -116,6 +120,7 @@ class Participant:
                         assert_never(message)
             raise InvalidRequest("the stream ended before the round was prepared")
         finally:
+            during.close()
             if not is_complete:
                 await self._replicas.clean_up(self._give_up(opening, receive))
 

@@ -5,11 +5,15 @@
 
 A node that has not had a push of the repository yet goes by the record for the first two times: behind a proxy each node would else
 count to three by itself. So writes that come together queue in one place. A wrong guess costs one of two rounds a second try; the
-node whose round won has met the other one as a voter.
+node whose round won has met the other one as a voter. A large pack would lose each try against a quick writer's small ones, so nothing is
+led here while one comes from another node.
 """
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from meshnode.base.ids import Generation, RepositoryId
@@ -40,17 +44,29 @@ class LoneWriters:
 
     def __init__(self) -> None:
         self._last: LruCache[RepositoryId, _Push] = LruCache(REPOSITORIES_MAX)
+        self._foreign_packs: Counter[RepositoryId] = Counter()
 
     def enter(self, record: Record, outcome: PushOutcome) -> int:
         """Note a push that comes now, whose `outcome` is filled in at its end; how many before it, in a row, met nobody."""
         last, in_a_row = self._last.get(record.repository), 0
         is_single = record.round_id is not None and not may_be_shared(record.round_id)
-        if last is None:
+        if record.repository in self._foreign_packs:
+            in_a_row = 0
+        elif last is None:
             in_a_row = 0 if any(map(may_be_shared, record.recent)) else IN_A_ROW - 1
         elif last.outcome.generation == last.found + 1 and is_single:
             in_a_row = last.in_a_row + 1
         self._last.put(record.repository, _Push(outcome, record.generation, in_a_row))
         return in_a_row
+
+    @contextmanager
+    def foreign_pack(self, repository: RepositoryId) -> Iterator[None]:
+        """The time in which another node sends the pack of a round, up to the vote on it."""
+        self._foreign_packs[repository] += 1
+        try:
+            yield
+        finally:
+            self._foreign_packs -= Counter([repository])
 
     def note_foreign(self, round_: Round) -> None:
         """Note a round that another node leads."""
