@@ -1,16 +1,17 @@
 """Compares the replicas of a repository by what their files say, against the record.
 
 Writes go on meanwhile, so each replica tells of a generation of its own: one from the record before to the record after. Those of one
-generation must be alike. A comparison that fails while the record moves on is made again, a few times.
+generation must be alike; but the first release lists its objects later than it tells its generation. A comparison that fails while the record moves on is made again, a few times.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from meshnode.base.errors import DeadlineExceeded
 from meshnode.base.ids import Generation, NodeId, RepositoryName
+from meshnode.core.formats import LEVEL_FIRST
 from meshnode.core.partition import Partition
 from meshnode.core.record import Record, consistent_nodes
 from meshnode.ports import Clock, Membership, Reads, ReplicaDescription
@@ -47,13 +48,17 @@ class Verifier:
             key = record.key
             accounts = await self._accounts.of(partition.members, key, deep=True, time_ms=left_ms)
             after = await self._reads.find(name)
-            response = _report(record, after, accounts, _trusted(record, after, partition, accounts))
+            late = () if after.generation == record.generation else self._of_first_release()
+            response = _report(record, after, accounts, _trusted(record, after, partition, accounts), late)
             if after.generation == record.generation or response.ok:
                 return response
             record = after
         if response is None:
             raise DeadlineExceeded("no time to verify", repository=name)
         return response
+
+    def _of_first_release(self) -> Collection[NodeId]:
+        return [node for node, online in self._membership.online().items() if online.format_level == LEVEL_FIRST]
 
 
 def _trusted(
@@ -71,8 +76,13 @@ def _trusted(
 
 
 def _report(
-    before: Record, after: Record, accounts: Mapping[NodeId, Account], believed: tuple[NodeId, ...]
+    before: Record,
+    after: Record,
+    accounts: Mapping[NodeId, Account],
+    believed: tuple[NodeId, ...],
+    late: Collection[NodeId],
 ) -> repository_pb2.VerifyResponse:
+    """`late`: nodes whose digest of objects may be that of another generation, and is left out."""
     told = {account.generation for account in map(accounts.get, believed) if isinstance(account, ReplicaDescription)}
     record = after if told == {after.generation} else before
     response = repository_pb2.VerifyResponse(
@@ -88,7 +98,7 @@ def _report(
             report.generation = account.generation
             report.refs_digest = account.refs_digest
             report.digest_on_disk = account.digest_on_disk or ""
-            report.object_digest = account.object_digest
+            report.object_digest = objects = "" if node in late else account.object_digest
             report.ref_count = account.ref_count
             report.size_bytes = account.size_bytes
             report.problems.extend(account.problems)
@@ -97,7 +107,7 @@ def _report(
                 and before.generation <= account.generation <= after.generation
                 and account.digest_on_disk == account.refs_digest
                 and refs_at.setdefault(account.generation, account.refs_digest) == account.refs_digest
-                and objects_at.setdefault(account.generation, account.object_digest) == account.object_digest
+                and (node in late or objects_at.setdefault(account.generation, objects) == objects)
                 and not account.problems
             )
         elif account is None:

@@ -169,6 +169,8 @@ class FakeMembership:
     orders: dict[NodeId, AvoidOrder] = field(default_factory=dict)
     version: int = 0
     format_level: int = LEVEL_NEWEST
+    levels: dict[NodeId, int] = field(default_factory=dict)
+    """Of nodes with an older program."""
 
     def settings(self) -> ClusterSettings:
         return ClusterSettings(
@@ -180,7 +182,12 @@ class FakeMembership:
 
     def online(self) -> Mapping[NodeId, OnlineNode]:
         there = [node for node in self.entries if node not in self.offline]
-        return {node: OnlineNode(node=node, version="0.1.0", started_at_ms=1) for node in there}
+        return {
+            node: OnlineNode(
+                node=node, version="0.1.0", started_at_ms=1, format_level=self.levels.get(node, LEVEL_NEWEST)
+            )
+            for node in there
+        }
 
     def partition(self, partition: PartitionId) -> Partition:
         if partition == UNHEARD_OF:

@@ -14,6 +14,7 @@ from meshnode.base.errors import (
     RepositoryNotFound,
 )
 from meshnode.base.ids import Generation, NodeId, RefsDigest, RoundId
+from meshnode.core.formats import LEVEL_FIRST
 from meshnode.core.record import RepositoryState
 from meshnode.core.round import Round
 from meshnode.peer.memory import Links, MemoryPeers
@@ -303,6 +304,23 @@ async def test_replicas_that_writes_take_on_are_each_judged_at_their_generation(
     cluster.describe(N1, **one)
     cluster.describe(N2, **other)
     assert (await _verify(cluster)).ok == is_ok
+
+
+@pytest.mark.parametrize("step", [0, 2])
+async def test_objects_at_a_node_of_the_first_release_are_compared_only_where_nothing_was_written(step) -> None:
+    cluster = Cluster()
+    generations = itertools.count(42, step)
+
+    class Moving(FakeReads):
+        async def find(self, _):
+            return replace(some_record(), generation=Generation(next(generations)))
+
+    cluster.site.reads = Moving(snapshot=cluster.site.reads.snapshot)
+    cluster.site.membership.levels[N2] = LEVEL_FIRST
+    cluster.describe(N2, object_digest="2" * 64)
+    assert (await _verify(cluster)).ok == bool(step)
+    cluster.describe(N2, problems=("missing blob",))
+    assert not (await _verify(cluster)).ok
 
 
 async def test_replicas_that_all_have_a_write_of_meanwhile_are_told_at_its_generation() -> None:
