@@ -226,7 +226,8 @@ def _look_at_files(path: Path) -> tuple[int, list[Note]]:
             except OSError as error:
                 unreadable.append(error)
     notes = []
-    if unreadable or not os.access(path / "objects", os.R_OK | os.X_OK):
+    is_closed = any(not isinstance(error, FileNotFoundError) for error in unreadable)  # pushes make and remove files
+    if is_closed or not os.access(path / "objects", os.R_OK | os.X_OK):
         notes.append(Note("files cannot be read by this user; run this as their owner", is_obstacle=True))
     if (path / "shallow").exists() and (path / "shallow").stat().st_size:
         notes.append(

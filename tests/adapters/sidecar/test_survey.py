@@ -151,6 +151,26 @@ def test_the_plan_is_a_table_or_json_and_changes_nothing(tmp_path):
     assert sorted((path, path.lstat().st_mtime_ns) for path in root.rglob("*")) == before
 
 
+@pytest.mark.parametrize("function", ["lstat", "scandir"])
+@pytest.mark.parametrize(("number", "moves"), [(errno.ENOENT, True), (errno.EACCES, False)])
+async def test_what_a_push_removes_during_the_look_keeps_no_repository(tmp_path, monkeypatch, function, number, moves):
+    make_bare(tmp_path / "team" / "app.git")
+    incoming = tmp_path / "team" / "app.git" / "objects" / "tmp_objdir-incoming-x"
+    incoming.mkdir()
+    (incoming / "tmp_pack").touch()
+    real = getattr(os, function)
+
+    def failing(path, **options):
+        if "incoming" in str(path):
+            raise OSError(number, os.strerror(number))
+        return real(path, **options)
+
+    monkeypatch.setattr(os, function, failing)
+    _, surveys = await survey_of(tmp_path)
+    assert surveys["team/app"].is_movable == moves
+    assert ("cannot be read by this user" in said(surveys["team/app"])) != moves
+
+
 def test_a_disk_without_room_to_look_in_is_told_as_that(tmp_path, monkeypatch) -> None:
     async def look(*_):
         raise OSError(errno.ENOSPC, "No space left on device")
