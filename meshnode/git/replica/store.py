@@ -19,7 +19,7 @@ from meshnode.base.quick_dataclass import replace
 from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
-from meshnode.git.disk.files import disk_errors, on_disk, write_durable
+from meshnode.git.disk.files import disk_errors, on_disk, sync_directory, write_durable
 from meshnode.git.disk.threads import finish_once_begun
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.aside import list_aside, move_aside, put_back, tidy_directories
@@ -342,6 +342,7 @@ class GitReplicaStore:
                 self._replicas.forget(key)
             else:
                 await self._forget_round(state, round_id)
+                await on_disk(sync_directory, self._layout.journal(key))  # a rebuild may keep what is still there
 
     async def _replace(self, state: ReplicaState, filling: Filling) -> None:
         async with self._replicas.changing(state.key):

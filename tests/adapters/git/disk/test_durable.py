@@ -284,6 +284,27 @@ async def test_a_small_pushs_pack_and_record_are_waited_for_together(git_disk: G
     assert begun == {"pack", "idx", "json.tmp"}
 
 
+async def test_a_round_that_is_dropped_does_not_come_back_with_a_power_cut(git_disk: GitTestDisk) -> None:
+    """A rebuild of the catalog would keep it, though it was refused."""
+    changes: list[tuple[str, str]] = []
+
+    @contextmanager
+    def observer(change: Change) -> Iterator[None]:
+        changes.append((change.kind, Path(change.path).name))
+        yield
+
+    stores = git_disk.open()
+    writes = await created(stores)
+    round_ = writes.update({RefName(HEAD): symbolic(RefName("refs/heads/other"))})
+    await stores.store.prepare(round_)
+    durable.observe(observer)
+    try:
+        await stores.store.discard(KEY, round_.round_id)
+    finally:
+        durable.observe(None)
+    assert ("sync", "journal") in changes[changes.index(("unlink", f"{round_.round_id}.json")) :]
+
+
 async def test_a_start_deletes_what_the_last_run_had_no_time_to(git_disk: GitTestDisk) -> None:
     """Nobody else may ever ask for it: its replica may be gone."""
     stores = git_disk.open()
