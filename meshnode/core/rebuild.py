@@ -8,8 +8,8 @@
     a catalog that is there counts as evidence too, and keeps all that no disk knows better (`is_newer`)
 
 Rule: truth is the highest published generation and never a head count: one replica at generation 9 outweighs two at 8,
-since a quorum stood behind 9 once. A round that was only prepared is not known to be published; it is left out and
-named as a doubt. Nothing is decided by a clock, and the same accounts give the same catalog; of a catalog that is as new as
+since a quorum stood behind 9 once. A round that was only prepared is not known to be published: it is named as a doubt, and left out
+unless it may have been acknowledged and cannot have been refused. Nothing is decided by a clock, and the same accounts give the same catalog; of a catalog that is as new as
 the disks nothing changes.
 
 Source: docs/adr/0009-rebuilding-a-lost-catalog.md.
@@ -26,12 +26,20 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import Generation, NodeId, PartitionId, RepositoryId, RepositoryName, RoundId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.accounts import NodeAccount, ReplicaAccount
-from meshnode.core.formats import LEVEL_FIRST
+from meshnode.core.formats import LEVEL_FIRST, SHARED_ROUNDS
 from meshnode.core.participant import Position, published_path
 from meshnode.core.partition import Partition
 from meshnode.core.quorum import quorum_size
 from meshnode.core.rebuild_places import Layout, Living, place_families, place_replicas
-from meshnode.core.rebuild_truth import Holders, Truth, find_truth, is_newer, stands_at, truth_of_record
+from meshnode.core.rebuild_truth import (
+    Holders,
+    Truth,
+    find_truth,
+    is_newer,
+    stands_at,
+    truth_of_record,
+    with_open_round,
+)
 from meshnode.core.record import RECENT_ROUNDS_MAX, Record, RepositoryState, consistent_nodes
 from meshnode.core.round import Round
 
@@ -103,10 +111,13 @@ def plan_rebuild(
     partitions_before = {one.partition: one for one in (*layout.shared, *layout.own.values())}
     records = {} if restored is None else restored.records
     truths: dict[RepositoryId, Truth] = {}
+    format_level = max((account.format_level for account in accounts), default=LEVEL_FIRST)
     for repository, held in holders.items():
         truth, record = find_truth(held), records.get(repository)
         if record is not None and not is_newer(truth, record, held, partitions_before[record.partition]):
             truth = truth_of_record(record)
+        elif truth is not None and format_level >= SHARED_ROUNDS:  # older programs do not drop a round durably
+            truth = with_open_round(truth, held)
         if truth is not None:
             truths[repository] = truth
     readers = {account.node: frozenset(account.read_replica_of) for account in accounts}
@@ -138,7 +149,7 @@ def plan_rebuild(
     return RebuildPlan(
         partitions=partitions,
         decisions=tuple(_settle_names(decisions, by_number)),
-        format_level=max((account.format_level for account in accounts), default=LEVEL_FIRST),
+        format_level=format_level,
         doubts=(
             *moved,
             *(f"cannot be read at all: {line}" for line in unread),
@@ -275,6 +286,8 @@ def _root(
 
 def _reason(held: Holders, truth: Truth) -> str:
     generation = truth.position.generation
+    if truth.is_presumed:
+        return f"generation {generation} may have been acknowledged: its leader and a majority have the round"
     applied = sorted(node for node, one in held.items() if one.position == truth.position)
     if applied:
         return f"generation {generation} is the highest published one: applied by {', '.join(applied)}"
@@ -300,6 +313,8 @@ def _doubts(
 ) -> Iterable[str]:
     if truth.rivals:
         yield f"{truth.rivals + 1} different states claim generation {record.generation}: nobody is believed"
+    if truth.is_presumed:
+        yield f"round {record.round_id} is not known to be published, and was not refused to anybody: it is kept"
     for round_, voters in _undecided(held, truth):
         yield (
             f"round {round_.round_id} by {round_.actor or 'unknown'} on {', '.join(edit.name for edit in round_.edits[:3])}"

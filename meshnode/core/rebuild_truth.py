@@ -1,6 +1,7 @@
 """What was published of a repository, by the word of everyone who has a replica: the highest generation that is proved.
 
 proof: a position that was applied, or was being applied; a round that another prepared round was built on
+beyond it: the one round that may have been acknowledged and cannot have been refused (`with_open_round`)
 """
 
 from __future__ import annotations
@@ -32,6 +33,8 @@ class Truth:
     """Other rounds, or other references, that claim the same generation."""
     is_known: bool = True
     """False where a round proves the generation and nobody has what it made."""
+    is_presumed: bool = False
+    """Whether nothing proves it: it is that of an open round."""
 
 
 Holders = Mapping[NodeId, ReplicaAccount]
@@ -68,6 +71,34 @@ def find_truth(holders: Holders) -> Truth | None:
     )
     claims = sum(max(1, len(digests[truth.position])) for truth in rivals)
     return replace(rivals[0], rivals=claims - 1)
+
+
+def with_open_round(truth: Truth, holders: Holders) -> Truth:
+    """The truth after the round on it whose writers may have had their answer; else as it is.
+
+    The answer waits for no apply, so in a repository that is written all the time there is nearly always such a round. Its leader
+    drops it durably before anybody is told of a refusal: one that the leader still has was acknowledged, or not answered at all.
+    Without a majority it was not published, or has been fenced off since. Of two with a majority nothing tells which won.
+    """
+    if truth.rivals or not truth.is_known or truth.is_deleted:
+        return truth
+    rounds = {
+        round_.round_id: round_
+        for held in holders.values()
+        for round_ in held.prepared
+        if Position(round_.base_generation, round_.base_round_id) == truth.position
+    }
+    voted: list[tuple[Round, Truth, list[NodeId]]] = []
+    for round_ in rounds.values():
+        after = replace(_of_round(Position(round_.generation, round_.round_id), round_), is_presumed=True)
+        voters = [node for node, held in holders.items() if stands_at(held, after)]
+        if has_quorum(voters, holders):
+            voted.append((round_, after, voters))
+    match voted:
+        case [(round_, after, voters)] if round_.kind is WriteKind.UPDATE and round_.coordinator in voters:
+            return after
+        case _:
+            return truth
 
 
 def stands_at(held: ReplicaAccount, truth: Truth) -> bool:

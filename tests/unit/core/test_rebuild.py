@@ -23,7 +23,7 @@ from meshnode.base.ids import (
     RoundId,
 )
 from meshnode.core.accounts import NodeAccount, ReplicaAccount, decode_node_account, encode_node_account
-from meshnode.core.formats import CHOSEN_HEAD, LEVEL_FIRST
+from meshnode.core.formats import CHOSEN_HEAD, LEVEL_FIRST, SHARED_ROUNDS
 from meshnode.core.partition import Partition
 from meshnode.core.rebuild import Decision, RebuildPlan, Restored, plan_rebuild
 from meshnode.core.record import Record, RepositoryState, consistent_nodes
@@ -129,7 +129,7 @@ def test_one_replica_at_a_higher_generation_outweighs_two_at_a_lower_one() -> No
         assert record.inconsistent == {N1, N2}
 
 
-def test_a_round_that_was_only_prepared_is_left_out_and_named_as_a_doubt() -> None:
+def test_a_round_that_older_programs_have_only_prepared_is_left_out_and_named_as_a_doubt() -> None:
     voted = replica(7, prepared=(prepared(7),))
     decision = decide(node(N1, voted), node(N2, voted), node(N3, replica(7)))
     assert decision.record.generation == 7
@@ -138,6 +138,53 @@ def test_a_round_that_was_only_prepared_is_left_out_and_named_as_a_doubt() -> No
     assert round_id(8) in doubt
     assert "somebody" in doubt
     assert "n1, n2" in doubt
+
+
+def voting(*journals: Sequence[Round]) -> list[NodeAccount]:
+    """Nodes at generation 7 whose programs drop rounds durably."""
+    return [
+        node(name, replica(7, prepared=tuple(journal)), format_level=SHARED_ROUNDS)
+        for name, journal in zip((N1, N2, N3), journals, strict=True)
+    ]
+
+
+OPEN, RIVAL = prepared(7), replace(prepared(7, mark="1"), coordinator=N3)
+
+
+@pytest.mark.parametrize("third", [[], [RIVAL]])
+def test_a_round_that_its_leader_and_a_majority_still_have_may_have_been_acknowledged_and_is_kept(third) -> None:
+    told = [decode_node_account(encode_node_account(account)) for account in voting([OPEN], [OPEN], third)]
+    decision = decide(*told)
+    record = decision.record
+    assert (record.generation, record.round_id, record.refs_digest) == (8, round_id(8), digest(8))
+    assert (record.inconsistent, record.recent[-2:]) == ({N3}, (round_id(7), round_id(8)))
+    (doubt,) = decision.doubts
+    assert round_id(8) in doubt
+    assert doubt.endswith("it is kept")
+    assert update(restored(record), *told).decisions[0].record == record, "a second run changes nothing"
+
+
+@pytest.mark.parametrize(
+    "journals",
+    [
+        ([], [OPEN], [OPEN]),
+        ([OPEN], [], []),
+        ([OPEN], [OPEN, RIVAL], [RIVAL]),
+        ([OPEN, RIVAL], [OPEN, RIVAL], []),
+        [[prepared(7, kind=WriteKind.DELETE)]] * 3,
+    ],
+    ids=["refused by its leader", "no majority", "two", "two, one without its leader", "a delete"],
+)
+def test_any_other_open_round_is_left_out(journals) -> None:
+    decision = decide(*voting(*journals))
+    assert (decision.record.generation, decision.record.inconsistent) == (7, frozenset())
+    assert {doubt.rpartition(": ")[2] for doubt in decision.doubts} == {"it is left out"}
+
+
+@pytest.mark.parametrize(("backup", "generation"), [(5, 8), (7, 7)])
+def test_an_open_round_is_kept_only_against_a_catalog_that_is_known_to_be_old(backup: int, generation: int) -> None:
+    (decision,) = update(restored(a_record(backup)), *voting([OPEN], [OPEN], [OPEN])).decisions
+    assert decision.record.generation == generation
 
 
 def test_a_round_that_another_one_was_built_on_was_published_although_nobody_applied_it() -> None:
