@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -59,6 +60,7 @@ CHUNK_BYTES: Final = 512 << 10
 LOOK_BYTES: Final = 16 << 20
 """How much of a pack comes between two looks at how much may."""
 
+_Pack = AsyncIterator[bytes] | WholePack | None
 MakeDeliveryDraft = Callable[[RecordAt, RefsSnapshot, bool], Awaitable[Draft | None]]
 """As `writer.MakeDraft`; the last argument tells whether objects came."""
 
@@ -164,17 +166,18 @@ class Delivery:
                 line = shared.at_git.place(self._name)
         await self._catch_up()
         counted = None if pack is None else self._counted(pack)
+        attempt = partial(self._try, make_draft=make_draft, make_request=make_request)
         try:
             async with line, own_faults_first(writer.replicas, key):
                 return await self._persist(
-                    whole or counted, edits, make_draft, make_request, shallow=shallow, leave_out=leave_out
+                    whole or counted, partial(attempt, edits=edits, shallow=shallow, leave_out=leave_out)
                 )
         except _NotWhole as found:
             assert leave_out is not None
             rest = [edit for edit in edits if edit.name not in found.reasons] if leave_out(found.reasons) else []
             self._round_ids.append(writer.new_round_id())
             again = found.ingest.pack_of((await in_background(len(rest), new_tips, rest))[0]) if rest else None
-            return await self._persist(again, rest, make_draft, make_request)
+            return await self._persist(again, partial(attempt, edits=rest))
         finally:
             for round_id in self._round_ids:
                 if round_id != self.round_id or not self.is_deciding:
@@ -253,20 +256,13 @@ class Delivery:
         return packs.join([small], self._object_format)
 
     async def _persist(
-        self,
-        pack: AsyncIterator[bytes] | WholePack | None,
-        edits: Sequence[RefEdit],
-        make_draft: MakeDeliveryDraft,
-        make_request: Callable[[], Awaitable[Request]],
-        *,
-        shallow: Collection[ObjectId] = (),
-        leave_out: LeaveOut | None = None,
+        self, pack: _Pack, attempt: Callable[[_Pack], Awaitable[WriteResult | None]]
     ) -> WriteResult | None:
-        """`_try`, again where the round is overtaken. Not a create: its id is never used again once it was fenced off."""
+        """`attempt`, again where the round is overtaken. Not a create: its id is never used again once it was fenced off."""
         try:
             for _ in range(1, ATTEMPTS_MAX):
                 try:
-                    return await self._try(pack, edits, make_draft, make_request, shallow=shallow, leave_out=leave_out)
+                    return await attempt(pack)
                 except Fenced:
                     if self._record is None or self.is_abandoned:
                         raise
@@ -274,7 +270,7 @@ class Delivery:
                 self._round_ids.append(self._writer.new_round_id())
                 self._record = (await self._writer.base(self.key))[0]
                 pack = None if self._kept is None else self._kept.read()
-            return await self._try(pack, edits, make_draft, make_request, shallow=shallow, leave_out=leave_out)
+            return await attempt(pack)
         finally:
             kept, self._kept = self._kept, None
             if kept is not None:
@@ -282,7 +278,7 @@ class Delivery:
 
     async def _try(
         self,
-        pack: AsyncIterator[bytes] | WholePack | None,
+        pack: _Pack,
         edits: Sequence[RefEdit],
         make_draft: MakeDeliveryDraft,
         make_request: Callable[[], Awaitable[Request]],
@@ -316,7 +312,7 @@ class Delivery:
     async def _receive(
         self,
         shipment: Shipment,
-        pack: AsyncIterator[bytes] | WholePack | None,
+        pack: _Pack,
         edits: Sequence[RefEdit],
         *,
         shallow: Collection[ObjectId],
