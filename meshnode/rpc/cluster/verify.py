@@ -82,7 +82,7 @@ def _report(
     believed: tuple[NodeId, ...],
     late: Collection[NodeId],
 ) -> repository_pb2.VerifyResponse:
-    """`late`: nodes whose digest of objects may be that of another generation, and is left out."""
+    """`late`: nodes whose digest of objects may be that of another generation, and is not compared."""
     told = {account.generation for account in map(accounts.get, believed) if isinstance(account, ReplicaDescription)}
     record = after if told == {after.generation} else before
     response = repository_pb2.VerifyResponse(
@@ -98,7 +98,7 @@ def _report(
             report.generation = account.generation
             report.refs_digest = account.refs_digest
             report.digest_on_disk = account.digest_on_disk or ""
-            report.object_digest = objects = "" if node in late else account.object_digest
+            report.object_digest = objects = account.object_digest
             report.ref_count = account.ref_count
             report.size_bytes = account.size_bytes
             report.problems.extend(account.problems)

@@ -318,7 +318,9 @@ async def test_objects_at_a_node_of_the_first_release_are_compared_only_where_no
     cluster.site.reads = Moving(snapshot=cluster.site.reads.snapshot)
     cluster.site.membership.levels[N2] = LEVEL_FIRST
     cluster.describe(N2, object_digest="2" * 64)
-    assert (await _verify(cluster)).ok == bool(step)
+    answer = await _verify(cluster)
+    assert answer.ok == bool(step)
+    assert "2" * 64 in {report.object_digest for report in answer.replicas}
     cluster.describe(N2, problems=("missing blob",))
     assert not (await _verify(cluster)).ok
 
