@@ -9,7 +9,7 @@
 
 Rule: truth is the highest published generation and never a head count: one replica at generation 9 outweighs two at 8,
 since a quorum stood behind 9 once. A round that was only prepared is not known to be published: it is named as a doubt, and left out
-unless it may have been acknowledged and cannot have been refused. Nothing is decided by a clock, and the same accounts give the same catalog; of a catalog that is as new as
+unless it may have been acknowledged and its leader has not dropped it. Nothing is decided by a clock, and the same accounts give the same catalog; of a catalog that is as new as
 the disks nothing changes.
 
 Source: docs/adr/0009-rebuilding-a-lost-catalog.md.
@@ -314,7 +314,7 @@ def _doubts(
     if truth.rivals:
         yield f"{truth.rivals + 1} different states claim generation {record.generation}: nobody is believed"
     if truth.is_presumed:
-        yield f"round {record.round_id} is not known to be published, and was not refused to anybody: it is kept"
+        yield f"round {record.round_id} is not known to be published, and may have been acknowledged: it is kept"
     for round_, voters in _undecided(held, truth):
         yield (
             f"round {round_.round_id} by {round_.actor or 'unknown'} on {', '.join(edit.name for edit in round_.edits[:3])}"

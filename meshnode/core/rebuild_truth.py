@@ -1,7 +1,7 @@
 """What was published of a repository, by the word of everyone who has a replica: the highest generation that is proved.
 
 proof: a position that was applied, or was being applied; a round that another prepared round was built on
-beyond it: the one round that may have been acknowledged and cannot have been refused (`with_open_round`)
+beyond it: the one round that may have been acknowledged, which its leader has not dropped (`with_open_round`)
 """
 
 from __future__ import annotations
