@@ -42,13 +42,13 @@ def lines_of(cluster: Cluster, node: int) -> list[dict[str, Any]]:
     return [line for line in parsed if line["event"] == "request_served"]
 
 
-def last(cluster: Cluster, node: int, is_it: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
-    """The newest line that fits; a line is written right after its answer, so it may take a moment."""
+def last(cluster: Cluster, node: int, is_it: Callable[[dict[str, Any]], bool], *, of: int = 1) -> dict[str, Any]:
+    """The newest line that fits, once there are `of` such; a line is written after its answer, so it may take a moment."""
     found: list[dict[str, Any]] = []
 
     def look() -> bool:
         found[:] = [line for line in lines_of(cluster, node) if is_it(line)]
-        return bool(found)
+        return len(found) >= of
 
     wait_until(look, deadline_s=10, what=f"a line in the log of n{node}")
     line = found[-1]
@@ -59,7 +59,7 @@ def last(cluster: Cluster, node: int, is_it: Callable[[dict[str, Any]], bool]) -
 def test_a_push_and_a_fetch_through_a_node_without_a_replica(cluster: Cluster, outsider: int, tmp_path: Path) -> None:
     clone = tmp_path / "clone"
     git("clone", "--quiet", cluster.url(outsider, "team/logged"), str(clone))
-    fetch = last(cluster, outsider, lambda line: line["method"] == "upload-pack" and line["bytes_out"] > 100)
+    fetch = last(cluster, outsider, lambda line: line["method"] == "upload-pack", of=2)  # the first lists references
     assert (fetch["server"], fetch["kind"], fetch["repository"]) == ("http", "accessor", "team/logged")
     assert (fetch["caller"], fetch["actor"], fetch["peer"]) == ("anonymous", "anonymous", "127.0.0.1")
     assert (fetch["outcome"], fetch["http_status"], fetch["consistency"]) == ("OK", 200, "verified")
@@ -71,7 +71,7 @@ def test_a_push_and_a_fetch_through_a_node_without_a_replica(cluster: Cluster, o
     there = last(
         cluster,
         int(fetch["forwarded_to"][1:]),
-        lambda line: line["method"].endswith("/UploadPack") and line["bytes_out"] > 100,
+        lambda line: line["method"].endswith("/UploadPack") and line["request_id"] == fetch["request_id"],
     )
     assert (there["server"], there["caller"], there["actor"]) == ("grpc", f"node:n{outsider}", "anonymous")
     assert (there["is_forwarded"], there["forwarded_to"], there["repository"]) == (True, "", "team/logged")

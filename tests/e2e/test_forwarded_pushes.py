@@ -92,6 +92,7 @@ def test_both_nodes_log_one_request_and_one_generation(cluster: Cluster, name: s
 
     def lines() -> tuple[dict, dict, dict]:
         met = access_lines(cluster, name, '"method":"receive-pack"')[front]
+        assert met["generation"] == answers[front].generation  # else it is still the line of the fixture's push
         request_id = met["request_id"]
         log = (cluster.node_path(int(leader[1:])) / "node.log").read_text().splitlines()
         led, asked = ([line for line in log if request_id in line and what in line] for what in LED)
@@ -99,5 +100,5 @@ def test_both_nodes_log_one_request_and_one_generation(cluster: Cluster, name: s
 
     met, led, asked = wait_until(lines, what="both nodes have written their lines")
     assert (met["forwarded_to"], led["actor"]) == (leader, met["actor"])
-    assert met["generation"] == led["generation"] == asked["generation"] == answers[front].generation
+    assert met["generation"] == led["generation"] == asked["generation"]
     assert f"generation {met['generation']}\n".encode() in answers[front].body
