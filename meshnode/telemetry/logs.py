@@ -11,7 +11,10 @@ and a field given with an event wins over what is bound.
 
 from __future__ import annotations
 
+import contextlib
+import io
 import logging
+import os
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -179,6 +182,8 @@ class _Surviving(logging.StreamHandler[Any]):
     """
 
     _unreported = 0
+    _rest = b""
+    """Of a line of which the disk took a part. It goes out before the next, else that one would be unreadable too."""
 
     def is_alone_for(self, source: logging.Logger) -> bool:
         """Whether nobody else would see the records of a logger: then none has to be made."""
@@ -202,13 +207,31 @@ class _Surviving(logging.StreamHandler[Any]):
 
     def _put(self, make_line: Callable[..., str], arguments: tuple[object, ...]) -> bool:
         try:
-            self.stream.write(f"{make_line(*arguments)}\n")
-            self.stream.flush()
+            self._send(f"{make_line(*arguments)}\n")
         except Exception:  # noqa: BLE001 - whoever logs goes on
             self._unreported += 1
             _SINK.lost += 1
             return False
         return True
+
+    def _send(self, line: str) -> None:
+        """Write past the stream's layers, which do not tell how much of a line went out."""
+        try:
+            fd = self.stream.fileno()
+        except io.UnsupportedOperation:
+            self.stream.write(line)
+            self.stream.flush()
+            return
+        self._send_rest(fd)
+        data = line.encode(errors="backslashreplace")
+        self._rest = data[os.write(fd, data) :]
+        if self._rest:
+            with contextlib.suppress(OSError):
+                self._send_rest(fd)
+
+    def _send_rest(self, fd: int) -> None:
+        while self._rest:
+            self._rest = self._rest[os.write(fd, self._rest) :]
 
 
 class _StreamHandler(_Surviving):
@@ -244,7 +267,7 @@ def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = No
     if file:
         path = Path(file)
         path.parent.mkdir(parents=True, exist_ok=True)
-        handler = _FileHandler(path, encoding="utf-8", errors="backslashreplace")
+        handler = _FileHandler(path, encoding="utf-8")
     else:
         handler = _StreamHandler(stream or sys.stderr)
     handler.setFormatter(JsonFormatter())

@@ -6,6 +6,7 @@ import io
 import json
 import logging
 import re
+import resource
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -133,6 +134,24 @@ def test_a_log_that_cannot_be_written_harms_no_request_and_says_later_what_is_mi
     assert [line["event"] for line in found] == ["request_served", "log_lines_lost", "request_served"]
     assert (found[1]["lines"], found[1]["level"], lines_lost() - before) == (3, "error", 3)
     assert capsys.readouterr().err == ""
+
+
+@pytest.mark.parametrize("is_buffered", [True, False])
+def test_a_line_of_which_a_full_disk_took_a_part_is_finished_before_the_next(tmp_path: Path, is_buffered: bool) -> None:
+    path, log = tmp_path / "log", AccessLog()
+    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+    with io.TextIOWrapper(path.open("ab", buffering=-is_buffered), write_through=True) as stream:
+        configure_logging("info", stream=stream)
+        resource.setrlimit(resource.RLIMIT_FSIZE, (100, limits[1]))
+        try:
+            for name in ("team/begun", "team/lost", "team/lost"):
+                log.note(access(repository=name))
+        finally:
+            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+        log.note(access(repository="team/later"))
+        close_logging()
+    found = [json.loads(line) for line in path.read_text().splitlines()]
+    assert [line.get("repository") or line["lines"] for line in found] == ["team/begun", "team/later", 2]
 
 
 def test_a_closed_stream_harms_no_request_either(tmp_path: Any) -> None:
