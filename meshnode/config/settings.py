@@ -206,7 +206,7 @@ class ReplicationSettings:
     round_trip_interval_ms: int = 5_000
     """Time from one measurement of the round trip to each peer to the next."""
     round_trip_warn_ms: int = 5
-    """Round trip to a peer from which on `cluster status` warns: each write waits for a quorum's slowest."""
+    """Round trip to a peer from which on `cluster status` warns: each write waits for its farthest replica."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -2,8 +2,8 @@
 
     round_trips/<node>   RoundTripReport: each peer's round trip as that node measured it, or since when there is none
 
-A write waits for the votes of a quorum, so for the slowest of the nearest peers that make one. A report is an account,
-as old as it says; nothing rests on it but what people are shown.
+A write waits for the votes of a quorum, and for those of the other replicas up to the grace (`core/write.py`). A report is an
+account, as old as it says; nothing rests on it but what people are shown.
 """
 
 from __future__ import annotations
@@ -53,23 +53,32 @@ class RoundTripReport:
 
 
 def plan_warnings(
-    reports: Sequence[RoundTripReport], *, online: Collection[NodeId], factor: int, warn_ms: float, now_ms: int
+    reports: Sequence[RoundTripReport],
+    *,
+    online: Collection[NodeId],
+    factor: int,
+    grace_ms: int,
+    warn_ms: float,
+    now_ms: int,
 ) -> tuple[str, ...]:
     """What is wrong with the round trips between nodes, and what it costs; reports of dead nodes and old ones say nothing."""
     fresh = [report for report in reports if report.node in online and now_ms - report.at_ms <= STALE_MS]
-    lines = [*_unreachable(fresh), *_slow(fresh, warn_ms), *_costs(fresh, factor, warn_ms)]
+    lines = [*_unreachable(fresh), *_slow(fresh, warn_ms), *_costs(fresh, factor, grace_ms, warn_ms)]
     more = len(lines) - WARNINGS_MAX
     return (*lines[:WARNINGS_MAX], *([f"and {more} more about round trips"] if more > 0 else []))
 
 
-def wait_for_votes_us(report: RoundTripReport, factor: int) -> int:
-    """How long a write led by this node waits for its votes at least: the round trip to the slowest that a quorum needs.
+def wait_for_votes_us(report: RoundTripReport, factor: int, grace_ms: int) -> int:
+    """How long a write led by this node waits for its votes at least, which is where its nearest peers are the replicas.
 
     0 where it needs nobody, or cannot reach enough.
     """
     trips_us = sorted(trip.min_us for trip in report.trips if trip.min_us and not trip.unreachable_since_ms)
     others = quorum_size(min(factor, len(report.trips) + 1)) - 1
-    return trips_us[others - 1] if 0 < others <= len(trips_us) else 0
+    if not 0 < others <= len(trips_us):
+        return 0
+    quorum_us, last_us = trips_us[others - 1], trips_us[: factor - 1][-1]
+    return min(last_us, quorum_us + max(quorum_us, grace_ms * 1_000))
 
 
 def encode_report(report: RoundTripReport) -> bytes:
@@ -146,11 +155,11 @@ def _slow(reports: Sequence[RoundTripReport], warn_ms: float) -> list[str]:
     ]
 
 
-def _costs(reports: Sequence[RoundTripReport], factor: int, warn_ms: float) -> list[str]:
+def _costs(reports: Sequence[RoundTripReport], factor: int, grace_ms: int, warn_ms: float) -> list[str]:
     known = [report for report in reports if all(map(_is_well_known, report.trips))]
-    waits = [(report.node, wait_for_votes_us(report, factor)) for report in known]
+    waits = [(report.node, wait_for_votes_us(report, factor, grace_ms)) for report in known]
     return [
-        f"each write led by {node} waits {_ms_text(us)} or more: the way to the slowest peer that its quorum needs"
+        f"each write led by {node} waits {_ms_text(us)} or more: it waits for every replica, within replication.grace_ms"
         for node, us in sorted(waits)
         if us > warn_ms * 1_000
     ]

@@ -53,6 +53,7 @@ class RoundTripReader:
                 reports,
                 online=self._membership.online().keys(),
                 factor=self._membership.settings().replication_factor,
+                grace_ms=self._settings.grace_ms,
                 warn_ms=self._settings.round_trip_warn_ms,
                 now_ms=now_ms,
             ),

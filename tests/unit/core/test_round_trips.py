@@ -36,7 +36,7 @@ def report(node: str, at_ms: int = NOW_MS, **ways_us: int) -> RoundTripReport:
 
 def warnings(*reports: RoundTripReport, online: str = "n1 n2 n3", factor: int = 3) -> tuple[str, ...]:
     nodes = [NodeId(node) for node in online.split()]
-    return plan_warnings(reports, online=nodes, factor=factor, warn_ms=5, now_ms=NOW_MS)
+    return plan_warnings(reports, online=nodes, factor=factor, grace_ms=150, warn_ms=5, now_ms=NOW_MS)
 
 
 def test_a_report_reads_as_it_was_written_and_another_is_not_believed() -> None:
@@ -53,7 +53,9 @@ def test_near_nodes_are_nothing_to_speak_of() -> None:
 def test_two_nodes_far_apart_are_named_once_with_the_worse_figure() -> None:
     assert warnings(report("n1", n2=1_000, n3=20_000), report("n3", n1=21_000, n2=1_000)) == (
         "n1 and n3 are 21.0 ms apart, more than 5 ms (replication.round_trip_warn_ms)",
-    ), "two of three are near each other, so no write waits for the third"
+        "each write led by n1 waits 20.0 ms or more: it waits for every replica, within replication.grace_ms",
+        "each write led by n3 waits 21.0 ms or more: it waits for every replica, within replication.grace_ms",
+    )
 
 
 def test_nodes_that_were_just_started_are_not_called_far_apart() -> None:
@@ -62,15 +64,22 @@ def test_nodes_that_were_just_started_are_not_called_far_apart() -> None:
     assert (len(warnings(first)), warnings(few)) == (3, ())
 
 
-def test_a_write_waits_for_the_slowest_that_its_quorum_needs() -> None:
-    assert wait_for_votes_us(report("n1", n2=2_000, n3=9_000), factor=3) == 2_000
-    assert wait_for_votes_us(report("n1", n2=2_000, n3=9_000, n4=7_000, n5=8_000), factor=5) == 7_000
-    assert wait_for_votes_us(report("n1", n2=0, n3=9_000), factor=3) == 9_000
-    assert wait_for_votes_us(report("n1", n2=0, n3=0), factor=3) == 0, "no quorum: it waits for ever"
-    assert wait_for_votes_us(report("n1"), factor=3) == 0
-    assert wait_for_votes_us(report("n1", n2=4_000), factor=1) == 0
-    told = warnings(report("n3", n1=20_000, n2=30_000))
-    assert told[-1] == "each write led by n3 waits 20.0 ms or more: the way to the slowest peer that its quorum needs"
+@pytest.mark.parametrize(
+    ("ways_us", "factor", "wait_us"),
+    [
+        pytest.param({"n2": 2_000, "n3": 9_000}, 3, 9_000, id="the last vote"),
+        pytest.param({"n2": 2_000, "n3": 250_000}, 3, 152_000, id="no longer than the grace"),
+        pytest.param({"n2": 200_000, "n3": 900_000}, 3, 400_000, id="or as long as the quorum took"),
+        pytest.param({"n2": 2_000, "n3": 9_000, "n4": 7_000, "n5": 8_000}, 5, 9_000, id="five replicas"),
+        pytest.param({"n2": 2_000, "n3": 9_000, "n4": 3_000}, 3, 3_000, id="the far node need not be a replica"),
+        pytest.param({"n2": 0, "n3": 9_000}, 3, 9_000, id="one is gone"),
+        pytest.param({"n2": 0, "n3": 0}, 3, 0, id="no quorum"),
+        pytest.param({}, 3, 0, id="alone"),
+        pytest.param({"n2": 4_000}, 1, 0, id="one replica"),
+    ],
+)
+def test_a_write_waits_for_its_farthest_replica(ways_us: dict[str, int], factor: int, wait_us: int) -> None:
+    assert wait_for_votes_us(report("n1", **ways_us), factor, grace_ms=150) == wait_us
 
 
 def test_who_cannot_be_reached_is_named_with_by_whom_and_since_when() -> None:

@@ -40,5 +40,5 @@ async def test_the_status_has_every_way_and_warns_of_long_ones_and_lost_ones() -
     assert [line.partition(" since")[0] for line in status.warnings] == [
         "n3 cannot be reached from n1",
         "n1 and n2 are 12.3 ms apart, more than 5 ms (replication.round_trip_warn_ms)",
-        "each write led by n1 waits 12.3 ms or more: the way to the slowest peer that its quorum needs",
+        "each write led by n1 waits 12.3 ms or more: it waits for every replica, within replication.grace_ms",
     ]
