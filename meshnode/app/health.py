@@ -125,6 +125,7 @@ class HealthTelling:
         activity, metrics = self.engine.activity, self.metrics.health
         metrics.set_ready(is_ready=activity.is_ready() and not activity.is_draining() and not activity.problems())
         metrics.set_catalog_silence(self.engine.membership.silence_ms() / 1_000)
+        metrics.set_disk_stalled(is_stalled=activity.is_stalled())
         if self.certificates:
             metrics.set_certificate_end(min(one.report().expires_at for one in self.certificates).timestamp())
         try:

@@ -46,6 +46,7 @@ from meshnode.git.build.workshop import GitWorkshops
 from meshnode.git.disk.family_marks import add_family_marks
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import Layout
+from meshnode.git.disk.pulse import Pulse
 from meshnode.git.disk.read_replica_marks import write_read_replica_marks
 from meshnode.git.disk.settings_note import write_settings_note
 from meshnode.git.process.command import GitCommands
@@ -143,6 +144,7 @@ class NodeParts:
                 make_peers=self._make_peers,
                 remotes=self.remotes,
                 disk_space=disk_space_of(config.node.data),
+                disk_beat=Pulse(config.node.data).beat,
                 positions=self._positions,
                 note_read_replicas=self._note_read_replicas,
                 note_families=self._note_families,

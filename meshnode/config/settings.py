@@ -196,7 +196,7 @@ class ReplicationSettings:
     prepared_age_ms: int = 5_000
     """Age at which a participant looks up what became of a prepared round."""
     lease_ms: int = 3_000
-    """Life of a node's liveness lease."""
+    """Life of a node's liveness lease; also how long a small write may take before its disk counts as stalled."""
     repair_slots: int = 4
     """Repairs at once on this node. After a start, four times as many that fetch nothing may run beside them."""
     repair_sweep_ms: int = 2_000

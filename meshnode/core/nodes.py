@@ -57,6 +57,8 @@ class OnlineNode:
     """Partitions of which that does not hold any more. An older program knows of none, and waits for all."""
     is_full: bool = False
     """Whether its disk lacks room, so that others had better lead writes. Advice, which an older program does without."""
+    is_stalled: bool = False
+    """Whether its disk hangs or fails, so that others had better not wait for it. Advice as well."""
 
     def is_looking_in(self, partition: PartitionId) -> bool:
         """Whether what records say of its replicas there is not sure yet."""
@@ -107,7 +109,8 @@ def encode_online(online: OnlineNode) -> bytes:
         "format_level": online.format_level,
     }
     looking = {"is_looking": True, "looked_at": sorted(online.looked_at)} if online.is_looking else {}
-    return encode_json({**told, **looking, **({"is_full": True} if online.is_full else {})})
+    disk = {"is_full": online.is_full, "is_stalled": online.is_stalled}
+    return encode_json({**told, **looking, **{name: True for name, is_so in disk.items() if is_so}})
 
 
 @lru_cache(DECODED_MAX)
@@ -124,5 +127,6 @@ def decode_online(value: bytes) -> OnlineNode:
             is_looking=fields.has("is_looking") and fields.truth("is_looking"),
             looked_at=frozenset(map(parse_partition_id, fields.optional_numbers("looked_at"))),
             is_full=fields.has("is_full") and fields.truth("is_full"),
+            is_stalled=fields.has("is_stalled") and fields.truth("is_stalled"),
         ),
     )

@@ -66,6 +66,7 @@ from meshnode.engine.positions.positions import open_positions
 from meshnode.engine.replica.catalog_age import CatalogAge
 from meshnode.engine.replica.damage import DamagedReplicas
 from meshnode.engine.replica.departure import Departure
+from meshnode.engine.replica.disk_watch import Beat, DiskWatch
 from meshnode.engine.replica.disowning import Disowning
 from meshnode.engine.replica.feed import Feed
 from meshnode.engine.replica.first_look import FirstLook
@@ -146,6 +147,8 @@ class World:
     """How far users have come; None: every read asks the catalog."""
     disk_space: DiskSpace | None = None
     """None: what the disk holds is not known."""
+    disk_beat: Beat | None = None
+    """None: a disk that hangs is not noticed."""
     note_read_replicas: Callable[[frozenset[PartitionId]], Awaitable[None]] = _keep_no_note
     """Writes down, for a rebuild of the catalog, which partitions this node has read replicas of."""
     note_families: Callable[[Mapping[RepositoryId, PartitionId]], Awaitable[None]] = _keep_no_note
@@ -208,6 +211,7 @@ class NodeEngine:
             on_change=self._on_cluster_change,
             on_settings=world.on_settings,
             is_full=self.activity.is_full,
+            is_stalled=self.activity.is_stalled,
         )
         self.peers, self.remote = world.make_peers(self.membership)
         self.replicas = Replicas(
@@ -496,6 +500,8 @@ class NodeEngine:
         Expiry(deletes=SoftDeletes(writes=self.writes), index=self.index).start()
         self.departure.start()
         self.usage.start()
+        if (beat := self.world.disk_beat) is not None:
+            DiskWatch(site=self.site, activity=self.activity, settings=self.driver.settings, beat=beat).start()
         RunNotes(site=self.site, store=self.world.disk.store, interval_ms=self.world.run_note_ms).start()
         if not self.first_use.is_over:
             self.supervisor.keep("first-looks", self._look_at_the_others)

@@ -29,6 +29,9 @@ class HealthMetrics:
             "Time since the catalog answered this node; it is asked every five seconds.",
             registry=registry,
         )
+        self._disk_stalled = Gauge(
+            "meshnode_disk_stalled", "1 while this node's disk hangs or fails.", registry=registry
+        )
         self._certificate_end: Gauge | None = None
 
     def set_repositories(self, counts: Mapping[str, int]) -> None:
@@ -43,6 +46,10 @@ class HealthMetrics:
     def set_catalog_silence(self, seconds: float) -> None:
         """The catalog last answered so long ago."""
         self._catalog_silence.set(seconds)
+
+    def set_disk_stalled(self, *, is_stalled: bool) -> None:
+        """Whether the disk takes no writes."""
+        self._disk_stalled.set(is_stalled)
 
     def set_certificate_end(self, timestamp_s: float) -> None:
         """When the first of this node's certificates expires; there is no such figure without TLS."""

@@ -33,7 +33,9 @@ CONTINUE_KEY = "mesh-continue"
 the same request can go to another node."""
 
 
-def request_of(header: transport_pb2.TransportHeader, *, caller: str, is_from_node: bool) -> TransportRequest:
+def request_of(
+    header: transport_pb2.TransportHeader, *, caller: str, is_from_node: bool, is_small: bool = False
+) -> TransportRequest:
     """Check a header; `caller` acts unless a node names someone else.
 
     Raises:
@@ -54,6 +56,7 @@ def request_of(header: transport_pb2.TransportHeader, *, caller: str, is_from_no
         since=generation_of(header.since.generation) if is_again else None,
         since_repository=repository_of(header.since),
         request_key=request_key_of(header.request_key),
+        is_small=is_small,
     )
 
 

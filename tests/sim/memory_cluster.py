@@ -35,6 +35,7 @@ from meshnode.core.record import Record, decode_record
 from meshnode.core.refs import digest_of
 from meshnode.engine.ground.meter import NullMeter
 from meshnode.engine.node import NodeEngine, World
+from meshnode.engine.replica.disk_watch import Beat
 from meshnode.engine.replica.replicas import Disk
 from meshnode.git.memory.disk import MemoryDisk
 from meshnode.git.memory.store import open_memory_stores
@@ -122,6 +123,8 @@ class MemoryCluster:
         self.entropy = SeededEntropy(seed)
         self.nodes = {NodeId(name): MemoryNode(MemoryDisk()) for name in names}
         self.hooks: dict[NodeId, FaultHook] = {}
+        self.beats: dict[NodeId, Beat] = {}
+        """What tells whether a disk takes writes, for nodes that start from now on."""
         self.remotes: Remotes | None = None
         """Git servers elsewhere, for nodes that start from now on."""
         self.first_release: set[NodeId] = set()
@@ -197,6 +200,7 @@ class MemoryCluster:
                 make_peers=lambda _membership: (MemoryPeers(self.replications, own, self.links), _unused_remote()),
                 on_settings=self.settings.setdefault(own, []).append,
                 remotes=self.remotes,
+                disk_beat=self.beats.get(own),
                 on_refused=lambda reason: self.refused.update({own: reason}),
             ),
             replication=SETTINGS,

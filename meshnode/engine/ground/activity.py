@@ -36,6 +36,8 @@ class NodeActivity:
         self._written_ms: int | None = None
         self._read_ms: int | None = None
         self._full_ms: int | None = None
+        self.stall = ""
+        """Why the disk takes no writes just now (`engine/replica/disk_watch.py`); "" where it does."""
         self._counters: list[Callable[[], int]] = []
         self._work_counters: list[Callable[[], int]] = []
         self._repairs: dict[ReplicaKey, RepairProgress] = {}
@@ -116,6 +118,10 @@ class NodeActivity:
     def is_full(self) -> bool:
         """Whether it was so lately."""
         return self._full_ms is not None and self._clock.monotonic_ms() < self._full_ms + FULL_MS
+
+    def is_stalled(self) -> bool:
+        """Whether the disk hangs or fails."""
+        return bool(self.stall)
 
     def check_with(self, check: SelfCheck) -> None:
         """Have what a part of this node finds wrong with it in `problems` and `warnings`."""

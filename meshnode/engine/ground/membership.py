@@ -32,6 +32,7 @@ from meshnode.core.control import MoveControl, decode_control
 from meshnode.core.formats import LEVEL_NEWEST
 from meshnode.core.nodes import Node, NodeState, OnlineNode, decode_node, decode_online, encode_node, encode_online
 from meshnode.core.partition import Partition, decode_partition
+from meshnode.core.quorum import has_quorum
 from meshnode.engine.ground.ranges import read_all
 from meshnode.engine.ground.site import Site
 from meshnode.ports import Compare, Entry, Membership, Put
@@ -70,8 +71,9 @@ class ClusterMembership:
         on_change: Callable[[], None],
         on_settings: Callable[[bytes | None], None] = lambda _: None,
         is_full: Callable[[], bool] = lambda: False,
+        is_stalled: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`is_full`: whether this node's disk lacks room."""
+        """`is_full`: whether this node's disk lacks room; `is_stalled`: whether it hangs or fails."""
         self.own = site.own
         self.version = 0
         """Grows with every change seen: whoever finds it unchanged need not look again."""
@@ -84,6 +86,9 @@ class ClusterMembership:
         self._on_change = on_change
         self._on_settings = on_settings
         self._is_full = is_full
+        self._is_stalled = is_stalled
+        self._stalled: frozenset[NodeId] = frozenset()
+        """Other nodes that say so of their disks."""
         self._settings_entry: bytes | None = None
         self.has_position_agreement = False
         """Whether there is, or was, an agreement on positions of users."""
@@ -198,6 +203,7 @@ class ClusterMembership:
         if keys.ONLINE in entries:
             online = [decode_online(entry.value) for entry in entries[keys.ONLINE]]
             self._online = {node.node: node for node in online}
+            self._stalled = frozenset(node.node for node in online if node.is_stalled and node.node != self.own)
         if keys.PARTITIONS in entries:
             self._take_partitions(entries[keys.PARTITIONS], reading)
         if keys.MOVE_CONTROL in entries:
@@ -258,7 +264,9 @@ class ClusterMembership:
         return self._clock.monotonic_ms() - self._heard_ms
 
     def is_suspect(self, node: NodeId) -> bool:
-        """Whether the node failed to answer within the last second."""
+        """Whether the node failed to answer within the last second, or its disk does."""
+        if self.is_stalled(node):
+            return True
         until = self._suspects.get(node)
         if until is None:
             return False
@@ -285,6 +293,21 @@ class ClusterMembership:
     def is_full(self, node: NodeId) -> bool:
         """Whether its disk lacks room; of another node that is known a moment later."""
         return self._is_full() if node == self.own else node in self._online and self._online[node].is_full
+
+    def is_stalled(self, node: NodeId) -> bool:
+        """Whether its disk hangs or fails; of another node that is known a moment later."""
+        return self._is_stalled() if node == self.own else node in self._stalled
+
+    def dispensable(self, believed: Sequence[NodeId], replicas: Sequence[NodeId]) -> Collection[NodeId]:
+        """Those of the `believed` whose disks are stalled, where the others are online and a quorum of `replicas`.
+
+        Else nobody: a disk that all wait for may come back.
+        """
+        if not self._stalled and not self._is_stalled():
+            return ()
+        stalled = [node for node in believed if self.is_stalled(node)]
+        well = [node for node in believed if node not in stalled and self.takes_work(node)]
+        return stalled if has_quorum(well, replicas) else ()
 
     def ordered(self, nodes: Sequence[NodeId]) -> list[NodeId]:
         """Those that take work, suspects last, otherwise in the given order."""
@@ -354,6 +377,7 @@ class ClusterMembership:
             is_looking=self._is_looking,
             looked_at=self._looked_at,
             is_full=self._is_full(),
+            is_stalled=self._is_stalled(),
         )
 
     async def _tell(self, lease: int) -> None:

@@ -2,7 +2,7 @@
 
 Reads: consistent replicas and read replicas that are ONLINE and AVAILABLE; this node first if it is one of them (a hop
 saved) unless its replica is in trouble (then last), the others in random order. Writes: consistent replicas in one order that is the same for everyone, so that pushes to
-one repository queue in one place; a preference only, the record's compare-and-set makes it safe. Nodes whose disk is full come last.
+one repository queue in one place; a preference only, the record's compare-and-set makes it safe. Nodes whose disk is full or stalled come last.
 A read replica that is still being filled comes last for a while (`engine/ground/read_refusals.py`). Nodes that reads are to go
 round come behind all others (`engine/ground/avoidance.py`).
 
@@ -173,9 +173,10 @@ class CandidateRouter:
         return candidates
 
     def own_first(self, leaders: list[NodeId]) -> list[NodeId]:
-        """The same with this node first, unless its disk is full."""
+        """The same with this node first, unless its disk is full or stalled."""
         own = self.site.own
-        return leaders if self.membership.is_full(own) else sorted(leaders, key=lambda node: node != own)
+        is_unfit = self.membership.is_full(own) or self.membership.is_stalled(own)
+        return leaders if is_unfit else sorted(leaders, key=lambda node: node != own)
 
     def is_everywhere(self) -> bool:
         """Whether this node has a replica of every partition that new repositories may come to."""
@@ -224,5 +225,7 @@ class CandidateRouter:
         return sorted(ordered, key=lambda node: (node == self.site.own) == is_last)
 
     def _is_own_in_trouble(self, key: ReplicaKey) -> bool:
-        """Whether others may have what this node's replica lacks: objects, or what is published."""
-        return any(self.activity.trouble_of(key, trouble) for trouble in (Trouble.DAMAGED, Trouble.BLOCKED))
+        """Whether others may have what this node's replica lacks: objects, what is published, or a disk that answers."""
+        return self.activity.is_stalled() or any(
+            self.activity.trouble_of(key, trouble) for trouble in (Trouble.DAMAGED, Trouble.BLOCKED)
+        )

@@ -109,7 +109,7 @@ class Repairer:
                 digest=None if state is None else state.refs_digest,
                 record=at.record,
                 partition=at.partition,
-                online=[node for node in self._membership.online() if not self._membership.is_suspect(node)],
+                online=self._sources(at.record, at.partition),
             )
             match plan.step:
                 case RepairStep.NOTHING:
@@ -204,6 +204,13 @@ class Repairer:
                 self._activity.note_trouble(key, Trouble.LISTED, reason)
                 return True
         raise CatalogUnavailable("the record keeps changing, or nobody knows", repository=key.repository)
+
+    def _sources(self, record: Record, partition: Partition) -> list[NodeId]:
+        """Who is worth asking. A disk that takes no writes may still be read, and have the last good copy."""
+        membership = self._membership
+        others = set(consistent_nodes(record, partition)).intersection(membership.online()) - {self._own}
+        well = [node for node in others if not membership.is_suspect(node)]
+        return well or [node for node in others if membership.is_stalled(node)]
 
     async def _settled_state(self, key: ReplicaKey, at: RecordAt, record: Record) -> ReplicaState | None:
         """The replica's state after its journal has been held against the record.

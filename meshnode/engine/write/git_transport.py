@@ -62,6 +62,11 @@ from meshnode.ports import (
 log = logging.getLogger("meshnode.engine")
 
 DEFAULT_FORMAT: Final = "sha1"
+STALLED_S_MAX: Final = 60
+"""How long a push that is not small waits for its leader's disk where others could lead: its client has to send it again. A small one
+goes to the next leader at once, who finds out whether it took effect."""
+STALLED_END_S: Final = 0.1
+"""How long the end of such a push is waited for: a step on the disk cannot be broken off."""
 
 
 @dataclass(kw_only=True)
@@ -301,8 +306,14 @@ class GitTransport:
             since = Generation(0) if record is None else record.generation
         run = await self._prepare(request, record, push, since)
         task = self.site.supervisor.spawn("push", run.run())
+        stalled_s = 0.0
         try:
             while not await ends_within(task, KEEP_ALIVE_S):
+                stalled_s = stalled_s + KEEP_ALIVE_S if record is not None and self.writer.is_dispensable(record) else 0
+                if stalled_s > (0 if request.is_small else STALLED_S_MAX):
+                    raise OutcomeUnknown(
+                        "the disk of the node that led the push hangs; fetch to see", node=self.site.own
+                    )
                 keep_alive = self.push_protocol.format_progress(push, "")
                 if keep_alive:
                     yield keep_alive
@@ -313,7 +324,7 @@ class GitTransport:
         finally:
             if not task.done() and run.abandon():
                 task.cancel()
-                await asyncio.wait({task})
+                await asyncio.wait({task}, timeout=STALLED_END_S if stalled_s else None)
 
     async def _prepare(
         self, request: TransportRequest, record: Record | None, push: Push, since: Generation

@@ -108,6 +108,11 @@ class Writer:
         """
         self._check_leading(record, self.membership.partition(record.partition))
 
+    def is_dispensable(self, record: Record) -> bool:
+        """Whether this node's disk is stalled, and others can write the repository without it."""
+        partition = self.membership.partition(record.partition)
+        return self.site.own in self.membership.dispensable(consistent_nodes(record, partition), partition.replicas)
+
     def check_writable(self, record: Record) -> None:
         """Check that enough replicas are consistent for anyone to write. Raises ReadOnly; RepositoryNotFound: deleted."""
         self._check_writable(record, self.membership.partition(record.partition))
@@ -151,7 +156,8 @@ class Writer:
         reachable = [
             node for node in learners if node in self.membership.online() and not self.membership.is_suspect(node)
         ]
-        working = [node for node in believed if not self.membership.is_disabled(node)]
+        stalled = self.membership.dispensable(believed, placed.replicas)
+        working = [node for node in believed if not self.membership.is_disabled(node) and node not in stalled]
         if not has_quorum(working, placed.replicas):
             working = list(
                 believed

@@ -35,10 +35,11 @@ class _Begun(asyncio.Future[T]):
         return False
 
 
-class _Threads:
+class Threads:
     """Work is begun in the order of its coming. Whoever brings some waits for it, which bounds the queue."""
 
-    def __init__(self) -> None:
+    def __init__(self, name: str) -> None:
+        self._name = name
         self._forget()
         os.register_at_fork(after_in_child=self._forget)
 
@@ -52,7 +53,7 @@ class _Threads:
         result: _Begun[T] = _Begun()
         with self._lock:
             if self._started <= self._unfinished and self._started < THREADS_MAX:
-                threading.Thread(target=self._serve, name=f"disk-{self._started}", daemon=True).start()
+                threading.Thread(target=self._serve, name=f"{self._name}-{self._started}", daemon=True).start()
                 self._started += 1
             self._unfinished += 1
         self._jobs.put((work, result))
@@ -83,7 +84,7 @@ def _ending(work: Callable[[], object], result: _Begun[Any]) -> Callable[[], Non
         return partial(result.set_exception, error)
 
 
-in_thread: Final = _Threads().begin
+in_thread: Final = Threads("disk").begin
 
 
 class Batches:

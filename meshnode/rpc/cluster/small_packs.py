@@ -94,7 +94,9 @@ class SmallPackLeads:
 
     async def _lead(self, pack: pb.SmallPack, call: Call, report: pb.SmallPackReport) -> None:
         """Fill `report` as far as the push gets."""
-        request = request_of(pack.header, caller=call.actor, is_from_node=call.is_from_node)
+        request = request_of(
+            pack.header, caller=call.actor, is_from_node=call.is_from_node, is_small=pack.header.forwarded
+        )
         reply = await self._transport.receive_pack(request, once(pack.data))
         report.position.CopyFrom(position_message(reply.generation, reply.node, reply.repository))
         async with closing(reply.body) as body:

@@ -47,8 +47,8 @@ SCRATCH = {"loose.py", "patches.py", "archive.py", "unpacker.py"}
 """Writes into workshops only: no state of theirs is worth anything, and a start removes them whole."""
 
 
-ELSEWHERE = {"priority.py", "shared_answers.py"}
-"""Writes to `/proc`, and to a file that never has a name: nothing of either is there after a restart."""
+ELSEWHERE = {"priority.py", "pulse.py", "shared_answers.py"}
+"""Writes to `/proc`, and to files that never have a name: nothing of either is there after a restart."""
 
 
 def calls(path: Path) -> Iterator[tuple[str, str, int]]:

@@ -77,6 +77,9 @@ class Village:
     def is_full(self, _node: NodeId) -> bool:
         return False
 
+    def is_stalled(self, _node: NodeId) -> bool:
+        return False
+
     def is_suspect(self, node: NodeId) -> bool:
         return node in self.suspects
 

@@ -1,0 +1,161 @@
+"""One disk that hangs or fails keeps no repository from being written, though its node answers and is the usual leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+
+from meshnode.engine.replica.disk_watch import BEAT_MS
+from meshnode.engine.write.git_transport import STALLED_S_MAX
+from meshnode.engine.write.lone_writers import IN_A_ROW
+from meshnode.engine.write.slow_leader import KEEP_ALIVE_S
+from meshnode.git.disk.threads import finish_once_begun
+from meshnode.ports import Consistency
+from tests.sim.memory_cluster import SETTINGS, MemoryCluster
+from tests.sim.pushes import in_pieces, push_bytes, request
+from tests.sim.test_cluster import NAME, play
+from tests.sim.test_lone_writers import led_by, nodes
+from tests.sim.test_shared_rounds import branch, oid
+
+KNOWN_MS = BEAT_MS + SETTINGS.lease_ms + SETTINGS.lease_ms // 3 + 100
+"""From the beginning of a stall until all nodes know of it."""
+
+
+class HangingDisk:
+    """While it hangs, no step of a round ends, nor can one be broken off."""
+
+    def __init__(self) -> None:
+        self._works = asyncio.Event()
+        self._works.set()
+        self.hang, self.resume = self._works.clear, self._works.set
+        self.error = ""
+
+    def beat(self) -> asyncio.Future[str]:
+        return asyncio.ensure_future(self.behind(lambda: asyncio.sleep(0, self.error))())
+
+    def behind(self, step: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+        async def late(*arguments: object, **named: object) -> Any:
+            await finish_once_begun(self._works.wait())
+            return await step(*arguments, **named)
+
+        return late
+
+
+def play_on_disks(story: Callable[[MemoryCluster, dict[str, HangingDisk]], Awaitable[None]]) -> None:
+    """The story gets the disks of the nodes, that of the usual leader first."""
+
+    async def whole(cluster: MemoryCluster) -> None:
+        disks = {name: HangingDisk() for name in cluster.nodes}
+        for name, disk in disks.items():
+            await cluster.crash(name)
+            cluster.beats[name] = disk.beat
+            stores = (await cluster.restart(name)).replicas.disk
+            store, stores.packs.open_ingest = stores.store, disk.behind(stores.packs.open_ingest)
+            store.prepare, store.apply = disk.behind(store.prepare), disk.behind(store.apply)
+        try:
+            ranked = await nodes(cluster)
+            await cluster.wait_until_consistent(NAME)
+            await story(cluster, {name: disks[name] for name in ranked})
+        finally:
+            for disk in disks.values():
+                disk.resume()
+
+    play(whole)
+
+
+def test_writes_and_reads_go_round_a_disk_that_hangs_and_nobody_waits_for_its_vote() -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual, second, third = disks
+        disks[usual].hang()
+        await cluster.clock.sleep(KNOWN_MS)
+        assert "its disk takes no writes (a small write takes more" in cluster.engine(usual).activity.warnings()[0]
+        for node in disks:
+            assert await cluster.engine(node).router.write_candidates(NAME) == [second, third, usual]
+            assert (await cluster.engine(node).router.write_candidates("a/new"))[-1] == usual
+            assert (await cluster.engine(node).router.read_candidates(NAME, Consistency()))[-1] == usual
+        begun_ms = cluster.clock.monotonic_ms()
+        for number in range(1, IN_A_ROW + 3):
+            assert await led_by(cluster, usual, number) == second
+        assert cluster.clock.monotonic_ms() - begun_ms < SETTINGS.grace_ms
+        disks[usual].resume()
+        await cluster.clock.sleep(KNOWN_MS)
+        await cluster.wait_until_consistent(NAME)
+        assert cluster.engine(usual).activity.warnings() == []
+        assert await cluster.engine(third).router.write_candidates(NAME) == [usual, second, third]
+
+    play_on_disks(story)
+
+
+@pytest.mark.parametrize("entry", [0, 2], ids=["at the leader", "at another node"])
+@pytest.mark.parametrize("is_applying", [False, True], ids=["in its vote", "behind the last write"])
+def test_a_push_that_is_caught_by_the_stall_is_led_by_the_next_and_takes_effect_once(
+    entry: int, is_applying: bool
+) -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual, second, _ = disks
+        if is_applying:
+            assert await led_by(cluster, usual, 9) == usual
+        disks[usual].hang()
+        before, begun_ms = (await cluster.record(NAME)).generation, cluster.clock.monotonic_ms()
+        async with asyncio.timeout(60):
+            assert await led_by(cluster, list(disks)[entry], 1) == second
+        assert cluster.clock.monotonic_ms() - begun_ms < KEEP_ALIVE_S * 1_000 + 500
+        disks[usual].resume()
+        await cluster.clock.sleep(KNOWN_MS)
+        assert (await cluster.wait_until_consistent(NAME)).generation == before + 1
+
+    play_on_disks(story)
+
+
+def test_a_long_push_waits_a_minute_for_the_disk_and_its_client_is_told_why_it_ends() -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual, *_ = disks
+        disks[usual].hang()
+        begun_ms = cluster.clock.monotonic_ms()
+        body = in_pieces(push_bytes([(branch(1), "", oid(1))], padding=2 << 20))
+        reply = await cluster.engine(usual).transport.receive_pack(request(NAME, is_forwarded=False), body)
+        async with asyncio.timeout(2 * STALLED_S_MAX):
+            assert b"the disk of the node that led the push hangs" in b"".join([data async for data in reply.body])
+        assert cluster.clock.monotonic_ms() - begun_ms > STALLED_S_MAX * 1_000
+
+    play_on_disks(story)
+
+
+@pytest.mark.parametrize("others", ["hang too", "are one too few"])
+def test_a_disk_that_a_quorum_needs_is_waited_for(others: str) -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual, second, third = disks
+        if others == "hang too":
+            disks[usual].hang()
+            disks[third].hang()
+        else:
+            await cluster.engine(third).drain()
+            await cluster.crash(third)
+        disks[second].hang()
+        await cluster.clock.sleep(KNOWN_MS)
+        pushing = asyncio.create_task(led_by(cluster, usual, 1))
+        await asyncio.sleep(KEEP_ALIVE_S + 1)
+        for disk in disks.values():
+            disk.resume()
+        assert await pushing == usual
+
+    play_on_disks(story)
+
+
+def test_the_last_good_copy_is_a_source_of_repairs_though_its_disk_takes_no_writes() -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual, second, third = disks
+        await cluster.crash(third)
+        await led_by(cluster, usual, 1)
+        await cluster.clock.sleep(BEAT_MS)
+        await cluster.crash(second)
+        disks[usual].error = "Read-only file system"
+        await cluster.clock.sleep(KNOWN_MS)
+        await cluster.restart(third)
+        await cluster.clock.sleep(10_000)
+        assert third not in (await cluster.record(NAME)).inconsistent
+
+    play_on_disks(story)
