@@ -11,6 +11,7 @@ from typing import ClassVar, Final, Self, TypeAlias
 Fact: TypeAlias = str | int | float | bool | None
 
 NO_SPACE: Final = "no space left on device"
+FILE_FAILED: Final = "file operation failed"
 
 
 class MeshError(Exception):
@@ -153,6 +154,11 @@ class Overloaded(MeshError):
 def is_disk_full(error: BaseException | None) -> bool:
     """Whether the limit is the disk of one node, so that another may have room. No class of its own: older programs would not know it."""
     return isinstance(error, Overloaded) and error.message == NO_SPACE
+
+
+def is_machine_fault(error: MeshError) -> bool:
+    """Whether the system of one node refused, so that another may do better: no room, no descriptor, a file system that is read-only."""
+    return is_disk_full(error) or error.message == FILE_FAILED
 
 
 class TooLarge(MeshError):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from meshnode.base.errors import FILE_FAILED, MeshError
 from meshnode.config import ReplicationSettings
 from meshnode.engine.ground.activity import FULL_MS
 from meshnode.engine.write.lone_writers import IN_A_ROW
@@ -24,6 +25,18 @@ def test_a_push_that_finds_no_room_at_its_leader_is_led_by_the_next() -> None:
         assert (await cluster.record(NAME)).inconsistent == {usual}
         cluster.nodes[usual].disk.is_full = False
         await cluster.wait_until_consistent(NAME)
+
+    play(story)
+
+
+def test_so_is_one_that_its_leader_has_no_descriptor_for() -> None:
+    async def fail(*_: object) -> None:
+        raise MeshError(FILE_FAILED, cause="Too many open files")
+
+    async def story(cluster: MemoryCluster) -> None:
+        usual, second, _ = await nodes(cluster)
+        cluster.engine(usual).replicas.disk.packs.take_whole = fail
+        assert await led_by(cluster, usual, 1) == second
 
     play(story)
 

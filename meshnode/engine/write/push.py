@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Coroutine, Mapping
 from typing import Any, Final, ParamSpec, TypeVar
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Corrupt, MeshError, OutcomeUnknown, ReplicaBehind, is_disk_full
+from meshnode.base.errors import Corrupt, MeshError, OutcomeUnknown, ReplicaBehind, is_machine_fault
 from meshnode.base.ids import BEGINNING, Generation, RefName, RefValue, RepositoryName
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import Round, WriteKind
@@ -110,7 +110,7 @@ class PushRun:
             log.info("push_refused", extra={"error": str(error), "repository": self._name})
             refusal = error.message
             messages.append(error.message)
-            if isinstance(error, Corrupt) or is_disk_full(error):  # others may have what is lost here, or room
+            if isinstance(error, Corrupt) or is_machine_fault(error):  # others may have what is lost here
                 self.obstacle = ReplicaBehind(error.message, node=self._writer.site.own)
             elif isinstance(error, AGAIN):
                 self.obstacle = error

@@ -18,7 +18,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
-from meshnode.base.errors import NO_SPACE, Corrupt, MeshError, Overloaded
+from meshnode.base.errors import FILE_FAILED, NO_SPACE, Corrupt, MeshError, Overloaded
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.threads import in_thread
@@ -57,7 +57,7 @@ def _translated(error: OSError) -> MeshError:
     if error.errno in _FULL:
         return disk_full()
     kind = Corrupt if error.errno == errno.EIO else MeshError
-    return kind("file operation failed", cause=error.strerror, path=str(error.filename or ""))
+    return kind(FILE_FAILED, cause=error.strerror, path=str(error.filename or ""))
 
 
 async def on_disk(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 
-from meshnode.base.errors import Corrupt, InvariantViolated, MeshError, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import FILE_FAILED, Corrupt, InvariantViolated, MeshError, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import SYMBOLIC, Generation, ObjectId, PartitionId, RefName, RefValue, RoundId
 from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.accounts import ReplicaAccount
@@ -144,7 +144,7 @@ class MemoryReplicaStore:
         if replica.is_unreadable:
             raise Corrupt("replica state cannot be decoded", repository=key.repository)
         if replica.trouble:
-            raise MeshError("file operation failed", cause=replica.trouble)
+            raise MeshError(FILE_FAILED, cause=replica.trouble)
         return replica.state
 
     async def prepare(self, round_: Round) -> None:

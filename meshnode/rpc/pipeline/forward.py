@@ -30,7 +30,7 @@ from meshnode.base.errors import (
     QuorumLost,
     ReadOnly,
     ReplicaBehind,
-    is_disk_full,
+    is_machine_fault,
 )
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass
@@ -225,4 +225,4 @@ def is_worth_elsewhere(error: MeshError, elsewhere: tuple[type[MeshError], ...])
     """
     if isinstance(error, OutcomeUnknown):
         return not error.fields.keys() & {"round", "round_id"}
-    return isinstance(error, elsewhere) or is_disk_full(error)
+    return isinstance(error, elsewhere) or is_machine_fault(error)

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 import pytest
 
 from meshnode.base.errors import (
+    FILE_FAILED,
     CatalogUnavailable,
     Corrupt,
     DeadlineExceeded,
@@ -183,6 +184,7 @@ async def test_candidate_elsewhere_gets_the_bytes_as_they_came_and_who_asked() -
 @pytest.mark.parametrize(
     "error",
     [
+        MeshError(FILE_FAILED),
         ReplicaBehind("behind"),
         PeerUnavailable("gone"),
         Draining("draining"),
@@ -276,7 +278,13 @@ async def test_write_keeps_the_key_of_its_client() -> None:
 
 @pytest.mark.parametrize(
     "error",
-    [QuorumLost("no votes"), Draining("draining"), ReplicaBehind("behind"), OutcomeUnknown("ran out of time")],
+    [
+        MeshError(FILE_FAILED),
+        QuorumLost("no votes"),
+        Draining("draining"),
+        ReplicaBehind("behind"),
+        OutcomeUnknown("ran out of time"),
+    ],
 )
 async def test_write_goes_on_to_the_next_candidate(error: MeshError) -> None:
     assert await Scene([N2, N3], FakeRemote({N2: error})).write() == b"n3"
