@@ -230,6 +230,33 @@ def test_a_repetition_is_answered_as_done_and_a_client_that_leaves_takes_nobody_
     play(story)
 
 
+def test_a_push_that_nobody_waits_for_is_not_led_anew_when_its_round_is_overtaken() -> None:
+    """It would take effect at any later time, though its client was answered by another leader or has given up."""
+
+    async def story(cluster: MemoryCluster) -> None:
+        before = await begin(cluster)
+        engine, is_sent, may_go = cluster.engine("n1"), asyncio.Event(), asyncio.Event()
+        run = engine.driver.run
+
+        async def late(*arguments: Any) -> Any:
+            is_sent.set()
+            await may_go.wait()
+            return await run(*arguments)
+
+        engine.driver.run = late
+        gone = await engine.transport.receive_pack(request(NAME), in_pieces(push_bytes([(branch(1), "", oid(1))])))
+        reading = asyncio.ensure_future(anext(gone.body))
+        await is_sent.wait()
+        reading.cancel()
+        await asyncio.wait({reading})
+        assert "ok refs/" in await push(cluster, "n2", NAME, [(branch(2), "", oid(2))])
+        may_go.set()
+        await engine.supervisor.drain("push")
+        assert (await cluster.wait_until_consistent(NAME)).generation == before + 1
+
+    play(story)
+
+
 def test_each_is_told_and_logged_with_who_asked() -> None:
     async def story(cluster: MemoryCluster) -> None:
         before = await begin(cluster)

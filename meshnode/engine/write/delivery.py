@@ -198,6 +198,8 @@ class Delivery:
         names = [*(edit.name for edit in edits), *deleted]
 
         async def draft(at: RecordAt, snapshot: RefsSnapshot) -> Draft | None:
+            if self.is_abandoned:
+                raise Fenced("nothing was written: another write came first, and nobody waits for this one")
             if not isinstance(data, bytes) and 0 < at.config.input_bytes_max < small.size_bytes:
                 raise NeedsGit  # which makes deltas of it
             check_input_size(at.config, small.size_bytes)
