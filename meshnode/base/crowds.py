@@ -48,13 +48,12 @@ class Crowds(Generic[K]):
         self._enough = enough
         self._crowds: LruCache[K, _Crowd] = LruCache(PLACES_MAX)
 
-    def has_company(self, place: K) -> bool:
-        """Whether a writer who comes now meets others, or is likely to."""
+    def company(self, place: K) -> int:
+        """How many others a writer who comes now meets, or is likely to."""
         crowd = self._crowds.peek(place)
-        if crowd is None or crowd.inside:
-            return crowd is not None
-        is_recent = asyncio.get_running_loop().time() - crowd.left_s < MET_MS / 1_000
-        return is_recent and max(crowd.most, crowd.most_before) > 1
+        if crowd is None or (not crowd.inside and asyncio.get_running_loop().time() - crowd.left_s >= MET_MS / 1_000):
+            return 0
+        return max(crowd.inside, crowd.most - 1, crowd.most_before - 1)
 
     async def join(self, place: K, answer: Awaitable[T]) -> T:
         """Count as a writer of a place until `answer` is there. The caller is among those who wait there already."""

@@ -1,7 +1,7 @@
 """Hands small pushes to the node that leads them: those that wait together travel in one signed call.
 
-    push -> has it company in its repository?  yes: the repository's line, whose writers share a round
-                                               no:  the node's line, with such pushes to other repositories
+    push -> has it company in its repository?  much, or no other repository's pushes go there: its line, whose writers share a round
+                                               else: the node's line, with such pushes to other repositories
     line -> are enough of its calls under way?  no:  a call begins, with all that wait
                                                 yes: they wait, and go in the next one
 
@@ -12,6 +12,7 @@ those that meet wait for more while this node is busy. Implements `RemoteTranspo
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -19,7 +20,7 @@ from typing import Final
 import grpc
 
 from meshnode.auth.answers import CallFailed
-from meshnode.base.company import CompanyWait
+from meshnode.base.company import MET_MS, CompanyWait
 from meshnode.base.crowds import Crowds
 from meshnode.base.errors import InvalidRequest, MeshError, OutcomeUnknown
 from meshnode.base.ids import NodeId, RepositoryName, parse_node_id
@@ -39,6 +40,8 @@ CALLS_MAX: Final = 2
 """Most calls under way for one repository: while one is being written, the next one gathers."""
 MIXED_CALLS_MAX: Final = SMALL_PACKS_MAX
 """The same for a node's own line. Each of its calls may be one push that waits long for its repository."""
+COMPANY_MIN: Final = 4
+"""With fewer, the writers of a repository are not worth calls of their own beside those of others."""
 TURNS: Final = 25
 GATHER_MS_MAX: Final = 60
 """How long pushes that have met wait for more (`base/crowds.py`)."""
@@ -70,6 +73,8 @@ class SmallPacks:
         self._beginning: set[Line] = set()
         """Lines with a call that has not taken its pushes yet."""
         self._crowds: Crowds[Line] = Crowds(CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX), SMALL_PACKS_MAX)
+        self._last: dict[NodeId, tuple[RepositoryName, float]] = {}
+        """The repository of the last push for each node, and when one came for another than the one before."""
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def receive(self, node: NodeId, request: TransportRequest, data: bytes) -> TransportReply:
@@ -77,12 +82,20 @@ class SmallPacks:
         message = pb.SmallPack(header=self._header(request), data=data, request_id=CONTEXT["request_id"].get() or "")
         push = _Push(message)
         own: Line = node, request.name
-        line = own if self._crowds.has_company(own) else (node, None)
+        line = own if self._crowds.company(own) >= self._company_min(node, request.name) else (node, None)
         self._waiting.setdefault(line, []).append(push)
         self._send_next(line)
         answer = self._crowds.join(line, push.report)
         report = await (answer if line is own else self._crowds.join(own, answer))
         return _reply_of(await self._claim(node, report.ticket, message.request_id) if report.ticket else report, node)
+
+    def _company_min(self, node: NodeId, name: RepositoryName) -> int:
+        """Note a push; how much company in its repository gives it that line."""
+        now_s = asyncio.get_running_loop().time()
+        before, mixed_s = self._last.get(node, (name, -math.inf))
+        mixed_s = mixed_s if before == name else now_s
+        self._last[node] = name, mixed_s
+        return COMPANY_MIN if now_s - mixed_s < MET_MS / 1_000 else 1
 
     async def _claim(self, node: NodeId, ticket: str, request_id: str) -> pb.SmallPackReport:
         """The report on a push that took long. Raises OutcomeUnknown: the node has had it, whatever it says now."""

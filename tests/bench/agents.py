@@ -33,9 +33,10 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=12, is_thin=True, is_lifelike=True, rounds=2, aim="told")
     _compare_api(bench, writers=32, writes=12)
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
-    _compare(bench, writers=32, pushes=6, has_own=True, aim="at most 0.5x, then 0.25x")
-    _compare(bench, writers=32, pushes=60, has_own=True, rounds=2, aim="at most 0.5x, then 0.25x")
-    _compare(bench, writers=32, pushes=60, has_own=True, is_roaming=True, rounds=2, aim="at most 0.5x, then 0.25x")
+    _compare(bench, writers=32, pushes=6, repositories=32, aim="at most 0.5x, then 0.25x")
+    _compare(bench, writers=32, pushes=60, repositories=32, rounds=2, aim="at most 0.5x, then 0.25x")
+    _compare(bench, writers=32, pushes=60, repositories=32, is_roaming=True, rounds=2, aim="at most 0.5x, then 0.25x")
+    _compare(bench, writers=32, pushes=30, repositories=8, rounds=2, aim="told")
     _wear(bench, writers=32, pushes=2 if bench.is_quick else 9, turns=bench.rounds(9))
     _compare_cold(bench, repositories=6 if bench.is_quick else 384, at_once=3 if bench.is_quick else 32)
 
@@ -98,7 +99,7 @@ def _compare(
     writers: int,
     pushes: int,
     aim: str,
-    has_own: bool = False,
+    repositories: int = 1,
     is_roaming: bool = False,
     is_thin: bool = False,
     is_varied: bool = False,
@@ -110,12 +111,13 @@ def _compare(
         "three replicas": [bench.cluster.http_port(node) for node in bench.cluster.numbers],
         "http-backend": [bench.baseline.port],
     }
-    where = f"a {'repository' if has_own else 'branch'} each, {pushes} in a row{', to the nodes by turns' * is_roaming}"
+    each = {writers: "a repository each", 1: "a branch each"}
+    where = f"{each.get(repositories, f'over {repositories} repositories')}, {pushes} in a row{', to the nodes by turns' * is_roaming}"
     where += ", edits as deltas" * is_thin + ", references asked for, amends, branches made and deleted" * is_varied
     where += ", of shallow clones, a file of 200 KB among them" * is_lifelike
     slugs = [
-        f"agents/{writers}-{pushes}{'-own' * has_own}{'-roaming' * is_roaming}{'-lifelike' * is_lifelike}/{number}"
-        for number in range(writers if has_own else 1)
+        f"agents/{writers}-{pushes}-{repositories}{'-roaming' * is_roaming}{'-lifelike' * is_lifelike}/{number}"
+        for number in range(repositories)
     ]
     for slug in slugs:
         bench.cluster.meshnode("repo", "create", slug)

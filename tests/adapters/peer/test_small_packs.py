@@ -11,7 +11,7 @@ import pytest
 from meshnode.base.errors import Fenced, MeshError, OutcomeUnknown, PeerUnavailable, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, RepositoryName
 from meshnode.peer.remote_transport import GrpcTransport
-from meshnode.peer.small_packs import CALLS_MAX, METHOD
+from meshnode.peer.small_packs import CALLS_MAX, COMPANY_MIN, METHOD
 from meshnode.ports import PushOutcome, TransportReply, TransportRequest
 from meshnode.rpc.cluster import small_packs
 from meshnode.v1 import transport_pb2 as pb
@@ -154,6 +154,15 @@ async def test_pushes_that_are_alone_in_their_repositories_share_a_call() -> Non
         assert found == [(b"had a", 43), (b"had b", 43), (b"had c", 43)]
         assert len(site.heard_of) == 1
     assert [request.name for request in leader.requests] == ["own/a", "own/b", "own/c"]
+
+
+@pytest.mark.parametrize(("writers", "calls"), [(COMPANY_MIN, 1), (2 * COMPANY_MIN, 3)])
+async def test_repositories_with_few_writers_share_a_call_and_those_with_many_have_their_own(writers, calls) -> None:
+    leader = Leader()
+    leader.may_answer.set()
+    async with remote_of(leader) as (remote, site):
+        await asyncio.gather(*(push(remote, b"x", f"team/{number % 2}") for number in range(2 * writers)))
+        assert len(site.heard_of) == calls
 
 
 @pytest.mark.parametrize("obstacle", [None, Fenced("taken")])

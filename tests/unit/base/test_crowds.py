@@ -125,19 +125,19 @@ def test_writers_that_have_gone_cost_two_short_waits_and_none_after_a_pause() ->
     assert rounds(5, 1, pause_ms=MET_MS + 1) == [(1, 0), (1, 0)]
 
 
-def test_a_place_has_company_while_somebody_is_there_and_just_after_several_were() -> None:
-    async def run() -> list[bool]:
+def test_a_place_company_while_somebody_is_there_and_just_after_several_were() -> None:
+    async def run() -> list[int]:
         place = Place()
-        found = [place.crowds.has_company("here")]
+        found = [place.crowds.company("here")]
         inside = asyncio.create_task(place.crowds.join("here", asyncio.sleep(1)))
         await asyncio.sleep(0)
-        found.append(place.crowds.has_company("here"))
+        found.append(place.crowds.company("here"))
         for change in (inside, place.round(3), asyncio.sleep(2 * MET_MS / 1_000)):
             await change
-            found.append(place.crowds.has_company("here"))
+            found.append(place.crowds.company("here"))
         return found
 
-    assert run_virtual(run()) == [False, True, False, True, False]
+    assert run_virtual(run()) == [0, 1, 0, 2, 0]
 
 
 def test_the_first_writers_of_a_burst_wait_as_long_as_their_own_turn_says() -> None:
