@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -106,6 +107,25 @@ def test_a_push_that_is_caught_by_the_stall_is_led_by_the_next_and_takes_effect_
         disks[usual].resume()
         await cluster.clock.sleep(KNOWN_MS)
         assert (await cluster.wait_until_consistent(NAME)).generation == before + 1
+
+    play_on_disks(story)
+
+
+def test_so_is_a_push_that_creates_its_repository() -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual, second, _ = (await cluster.engine("n1").router.leaders("a/new"))[0]
+        disks[usual].hang()
+        wanted = replace(request("a/new", may_create=True, is_forwarded=False), is_small=True)
+        async with asyncio.timeout(2 * KEEP_ALIVE_S):
+            body = in_pieces(push_bytes([(branch(1), "", oid(1))]))
+            reply = await cluster.engine(usual).transport.receive_pack(wanted, body)
+            assert f"ok {branch(1)}".encode() in b"".join([data async for data in reply.body])
+        assert reply.outcome.node == second
+        made = await cluster.record("a/new")
+        disks[usual].resume()
+        await cluster.clock.sleep(KNOWN_MS)
+        after = await cluster.wait_until_consistent("a/new")
+        assert (after.repository, after.generation) == (made.repository, 1)
 
     play_on_disks(story)
 

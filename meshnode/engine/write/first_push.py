@@ -60,7 +60,7 @@ class FirstPush(PushRun):
         if not edits:
             return None
         try:
-            names = await self._writes.reserve(self._name, self._key.repository, self._mark)
+            names = await self._writes.reserve(self._name, self.key.repository, self._mark)
         except RepositoryExists as error:
             raise Fenced("another push has created the repository meanwhile; push again", name=self._name) from error
         return Draft(

@@ -309,7 +309,7 @@ class GitTransport:
         stalled_s = 0.0
         try:
             while not await ends_within(task, KEEP_ALIVE_S):
-                stalled_s = stalled_s + KEEP_ALIVE_S if record is not None and self.writer.is_dispensable(record) else 0
+                stalled_s = stalled_s + KEEP_ALIVE_S if self.writer.is_dispensable(run.key, record) else 0
                 if stalled_s > (0 if request.is_small else STALLED_S_MAX):
                     raise OutcomeUnknown(
                         "the disk of the node that led the push hangs; fetch to see", node=self.site.own

@@ -74,7 +74,7 @@ class PushRun:
         """The errors that hold wherever references are: a draft begins with them, each time."""
         self._shared = shared
         self._delivery = delivery
-        self._key = delivery.key
+        self.key: Final = delivery.key
         self._since = since
         self._is_settled = not is_again
         """Whether a refusal says all there is to say: no other attempt of this push can have taken effect unseen."""
@@ -209,12 +209,12 @@ class PushRun:
         """
         reader = self._writer.replicas.disk.reader
         request_key = (await self._request()).request_key
-        done = await reader.find_request(self._key, request_key, self._actor, BEGINNING if is_refused else self._since)
+        done = await reader.find_request(self.key, request_key, self._actor, BEGINNING if is_refused else self._since)
         if done is not None and done.generation > self._since:
             self._is_settled = True
             return done
         is_newer = snapshot.generation > self._since
-        if not self._is_settled and is_newer and not await reader.history(self._key, self._since, 1):
+        if not self._is_settled and is_newer and not await reader.history(self.key, self._since, 1):
             raise OutcomeUnknown(
                 "too much was written since the push was first taken to tell what became of it; fetch to see"
             )
@@ -231,7 +231,7 @@ class PushRun:
                 have lost against another push.
         """
         reader = self._writer.replicas.disk.reader
-        later = await reader.history(self._key, done.generation, snapshot.generation - done.generation)
+        later = await reader.history(self.key, done.generation, snapshot.generation - done.generation)
         if await in_background(sum(len(step.edits) for step in (done, *later)), _is_undone, done, later):
             raise Undone(
                 "the same was pushed before and undone since, so it is not known whether this is a repetition; fetch to see",
@@ -244,7 +244,7 @@ class PushRun:
             return {}
         edits = await self._with_all_commands(self._fitting_edits, snapshot)
         packs = self._writer.replicas.disk.packs
-        return await find_denials(packs, self._key, at.config, edits, self._delivery.round_id)
+        return await find_denials(packs, self.key, at.config, edits, self._delivery.round_id)
 
     def _fitting_edits(self, snapshot: RefsSnapshot) -> list[RefEdit]:
         """Make edits of the commands whose references are where the client believes them to be."""

@@ -108,10 +108,11 @@ class Writer:
         """
         self._check_leading(record, self.membership.partition(record.partition))
 
-    def is_dispensable(self, record: Record) -> bool:
-        """Whether this node's disk is stalled, and others can write the repository without it."""
-        partition = self.membership.partition(record.partition)
-        return self.site.own in self.membership.dispensable(consistent_nodes(record, partition), partition.replicas)
+    def is_dispensable(self, key: ReplicaKey, record: Record | None) -> bool:
+        """Whether this node's disk is stalled, and others can write the repository without it; or create it, where it has no record."""
+        placed = self.membership.partition(_place(key, record, None))
+        believed = placed.replicas if record is None else consistent_nodes(record, placed)
+        return self.site.own in self.membership.dispensable(believed, placed.replicas)
 
     def check_writable(self, record: Record) -> None:
         """Check that enough replicas are consistent for anyone to write. Raises ReadOnly; RepositoryNotFound: deleted."""
