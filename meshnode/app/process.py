@@ -31,7 +31,7 @@ from meshnode.catalog.open import open_catalog
 from meshnode.config import Loaded, with_absolute_paths
 from meshnode.config.checks import CannotListen
 from meshnode.config.live import LiveSettings
-from meshnode.telemetry.logs import configure_logging
+from meshnode.telemetry.logs import configure_logging, flush_log
 
 log = logging.getLogger("meshnode.app")
 
@@ -78,6 +78,7 @@ def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
         return asyncio.Runner(loop_factory=uvloop.new_event_loop).run(run())
     except MeshError as error:
         log.error("node_refused", extra={"error": str(error)})  # noqa: TRY400 - a fact for the operator, no defect
+        flush_log()
         print(f"meshnode: {error}", file=sys.stderr)  # noqa: T201 - whoever started it in a terminal
         return exit_code_after(error)
 

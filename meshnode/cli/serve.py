@@ -10,6 +10,7 @@ import click
 
 from meshnode.app import run_node
 from meshnode.config import load_settings
+from meshnode.telemetry.logs import flush_log
 
 log = logging.getLogger(__name__)
 
@@ -30,5 +31,6 @@ def serve(ctx: click.Context, config_file: Path) -> None:
         code = run_node(loaded)
     except Exception:
         log.exception("node_failed")  # a server's log must say where; the line for people follows
+        flush_log()
         raise
     ctx.exit(code)

@@ -11,10 +11,7 @@ and a field given with an event wins over what is bound.
 
 from __future__ import annotations
 
-import contextlib
-import io
 import logging
-import os
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -26,6 +23,7 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from meshnode.base.quick_json import format_ascii_json
+from meshnode.telemetry.log_writer import LogWriter
 from meshnode.telemetry.redaction import is_harmless, redact
 
 ROOT: Final = "meshnode"
@@ -174,16 +172,21 @@ def _fields_of(record: logging.LogRecord) -> Mapping[str, Any]:
     return {**extra, **(fields if isinstance(fields, Mapping) else {})}
 
 
-class _Surviving(logging.StreamHandler[Any]):
+class _Handler(logging.Handler):
     """Loses a line that cannot be written (a full disk, a closed stream), and nothing else.
 
     The library's way, a traceback on standard error for each lost line, would fill what is left of the disk. Lines
     that were lost are counted, and reported as soon as one can be written again.
     """
 
-    _unreported = 0
-    _rest = b""
-    """Of a line of which the disk took a part. It goes out before the next, else that one would be unreadable too."""
+    def __init__(self, stream: IO[str]) -> None:
+        super().__init__()
+        self._out: LogWriter | _InMemory
+        try:
+            self._out = LogWriter(stream.fileno(), _count_losses, _tell_of_losses)
+        except (OSError, ValueError, AttributeError):  # the last: a process that was started without standard error
+            self._out = _InMemory(stream)
+        self._is_open = True
 
     def is_alone_for(self, source: logging.Logger) -> bool:
         """Whether nobody else would see the records of a logger: then none has to be made."""
@@ -197,55 +200,56 @@ class _Surviving(logging.StreamHandler[Any]):
         self.write(self.format, record)
 
     def write(self, make_line: Callable[..., str], *arguments: object) -> None:
-        """Write a line through to the system."""
+        """Make a line and hand it on."""
         assert self.lock is not None
         with self.lock:
-            if self._put(make_line, arguments) and (lost := self._unreported):
-                self._unreported = 0
-                if not self._put(_format, (time.time(), "error", __name__, "log_lines_lost", {"lines": lost})):
-                    self._unreported += lost
+            try:
+                self._out.put(f"{make_line(*arguments)}\n".encode(errors="backslashreplace"))
+            except Exception:  # noqa: BLE001 - whoever logs goes on
+                self._out.lose()
 
-    def _put(self, make_line: Callable[..., str], arguments: tuple[object, ...]) -> bool:
-        try:
-            self._send(f"{make_line(*arguments)}\n")
-        except Exception:  # noqa: BLE001 - whoever logs goes on
-            self._unreported += 1
-            _SINK.lost += 1
-            return False
-        return True
+    def flush(self) -> None:
+        if self._is_open and isinstance(self._out, LogWriter):
+            self._out.flush()
 
-    def _send(self, line: str) -> None:
-        """Write past the stream's layers, which do not tell how much of a line went out."""
-        try:
-            fd = self.stream.fileno()
-        except io.UnsupportedOperation:
-            self.stream.write(line)
-            self.stream.flush()
-            return
-        self._send_rest(fd)
-        data = line.encode(errors="backslashreplace")
-        self._rest = data[os.write(fd, data) :]
-        if self._rest:
-            with contextlib.suppress(OSError):
-                self._send_rest(fd)
-
-    def _send_rest(self, fd: int) -> None:
-        while self._rest:
-            self._rest = self._rest[os.write(fd, self._rest) :]
+    def close(self) -> None:
+        if self._is_open and isinstance(self._out, LogWriter):
+            self._out.close()
+        self._is_open = False
+        super().close()
 
 
-class _StreamHandler(_Surviving):
-    pass
+class _InMemory:
+    """A stream without a descriptor cannot hang, and is written to at once."""
+
+    def __init__(self, stream: IO[str]) -> None:
+        self._stream = stream
+        self._unreported = 0
+
+    def put(self, line: bytes) -> None:
+        self._stream.write(line.decode())
+        if self._unreported:
+            self._stream.write(_tell_of_losses(self._unreported).decode())
+            self._unreported = 0
+        self._stream.flush()
+
+    def lose(self) -> None:
+        self._unreported += 1
+        _count_losses(1)
 
 
-class _FileHandler(_Surviving, logging.FileHandler):
-    pass
+def _count_losses(lines: int) -> None:
+    _SINK.lost += lines
+
+
+def _tell_of_losses(lines: int) -> bytes:
+    return _format(time.time(), "error", __name__, "log_lines_lost", {"lines": lines}).encode() + b"\n"
 
 
 class _Sink:
     """Where this process logs to."""
 
-    handler: _Surviving | None = None
+    handler: _Handler | None = None
     lost = 0
 
 
@@ -260,16 +264,16 @@ def lines_lost() -> int:
 def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = None) -> logging.Handler:
     """Send everything this process logs to `file`, else `stream`, else standard error, as JSON lines.
 
-    Calling it again replaces what it set before. Close the returned handler at exit (or `close_logging`).
+    Calling it again replaces what it set before. Lines that still wait are written at exit, or by `close_logging`.
     The file is opened for appending and may be rotated by copy-and-truncate.
     """
-    handler: _Surviving
     if file:
         path = Path(file)
         path.parent.mkdir(parents=True, exist_ok=True)
-        handler = _FileHandler(path, encoding="utf-8")
+        with path.open("a", encoding="utf-8") as opened:
+            handler = _Handler(opened)
     else:
-        handler = _StreamHandler(stream or sys.stderr)
+        handler = _Handler(stream or sys.stderr)
     handler.setFormatter(JsonFormatter())
     close_logging()
     root = logging.getLogger()
@@ -283,6 +287,12 @@ def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = No
     return handler
 
 
+def flush_log() -> None:
+    """Wait a moment for the lines so far: before something is printed that belongs behind them. Not for the event loop."""
+    if _SINK.handler is not None:
+        _SINK.handler.flush()
+
+
 def close_logging() -> None:
     """Take back what `configure_logging` set up."""
     _SINK.handler = None
@@ -290,6 +300,7 @@ def close_logging() -> None:
     for handler in list(root.handlers):
         if isinstance(handler.formatter, JsonFormatter):
             root.removeHandler(handler)
+            handler.flush()
             handler.close()
     logging.captureWarnings(capture=False)
 

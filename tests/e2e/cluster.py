@@ -201,6 +201,17 @@ class Cluster:
         """Whether the node says that it is ready."""
         return send(self.http_port(node), "GET", "/readyz", timeout_s=5).status == 200
 
+    def log(self, node: int) -> str:
+        """A running node's log with all that it has logged so far: lines are written a moment later, and in their order."""
+        mark = f"log/{os.urandom(8).hex()}"
+        send(self.http_port(node), "GET", f"/{mark}.git/info/refs?service=git-upload-pack")
+
+        def up_to_mark() -> str:
+            text = (self.node_path(node) / "node.log").read_text()
+            return text[: text.rfind("\n", 0, text.index(mark)) + 1] if mark in text else ""
+
+        return wait_until(up_to_mark, what=f"n{node} has written its lines")
+
     def log_tail(self, node: int, lines: int = 30) -> str:
         """The end of a node's log."""
         try:

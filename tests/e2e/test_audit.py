@@ -58,7 +58,7 @@ def test_acts_are_recorded_outlive_their_node_and_are_refused_where_they_cannot_
     assert found[3]["request"] == {"node": "n3", "state": "NODE_STATE_DRAINING"}
     assert found[1]["request"]["new_name"] == "team/two"
     assert len(found[0]["key_id"]) == 16
-    assert "administrative_act_ended" in (cluster.node_path(1) / "node.log").read_text()
+    assert "administrative_act_ended" in cluster.log(1)
     assert acts(cluster, "--limit", "1") == found[:1]
 
     # The catalog takes no writes: the act is refused, and nothing of it happens.

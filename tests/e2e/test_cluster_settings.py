@@ -86,5 +86,5 @@ def test_a_setting_changed_at_one_node_takes_effect_on_another_without_a_restart
 
     change(three, "unset", "push.commands_max")
     assert push_two(three, 1, work).returncode == 0
-    applied_line = next(line for line in reversed(three.log_tail(1, 2_000).splitlines()) if "settings_applied" in line)
+    applied_line = next(line for line in reversed(three.log(1).splitlines()) if "settings_applied" in line)
     assert "push.commands_max: 1 -> 250000" in applied_line

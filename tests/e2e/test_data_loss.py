@@ -68,7 +68,7 @@ def test_with_both_newer_disks_lost_the_old_replica_is_chosen_and_everything_goe
     assert cluster.meshnode("repo", "verify", NAME, check=False).returncode == 0
     for node in cluster.numbers:
         assert list_refs(cluster.url(node, NAME))["refs/heads/main"] == old
-    events = [json.loads(line) for line in (cluster.node_path(3) / "node.log").read_text().splitlines() if "{" in line]
+    events = [json.loads(line) for line in cluster.log(3).splitlines() if "{" in line]
     (audit,) = [event for event in events if event.get("event") == "data_loss_accepted"]
     assert audit["actor"].endswith("operator")
     assert (audit["generation"], audit["new_generation"]) == (generation, generation + 1)

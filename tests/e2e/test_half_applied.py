@@ -43,7 +43,7 @@ def test_a_half_applied_round_is_ended_by_repair_and_is_no_damage(
     take_back_the_position(replica, left_behind)
     for number in range(MORE_THAN_THE_RECORD_REMEMBERS):
         tip = push(cluster, name, work, f"missed {number}")
-    seen = log_of(cluster).stat().st_size
+    seen = log_size(cluster)
     cluster.start(VICTIM)
     cluster.wait_consistent(name)
     assert list_refs(cluster.url(VICTIM, name))["refs/heads/main"] == tip
@@ -67,7 +67,7 @@ def take_back_the_position(replica: Path, left_behind: Callable[[Round], Round])
 def push_to_everyone(cluster: Cluster, name: str, work: Path, identity: str) -> None:
     """Push until the victim took part in the last round: what a repair brought it does not stand in its history alone."""
     for number in range(10):
-        seen = log_of(cluster).stat().st_size
+        seen = len(cluster.log(VICTIM))
         push(cluster, name, work, f"with everyone {number}")
         cluster.wait_consistent(name)
         if not any('"repair_step"' in line for line in told_of(cluster, identity, seen)):
@@ -75,13 +75,14 @@ def push_to_everyone(cluster: Cluster, name: str, work: Path, identity: str) -> 
     raise AssertionError("the victim is repaired after each round")
 
 
-def log_of(cluster: Cluster) -> Path:
-    return cluster.node_path(VICTIM) / "node.log"
+def log_size(cluster: Cluster) -> int:
+    """How many characters the victim, which is stopped, has logged."""
+    return len((cluster.node_path(VICTIM) / "node.log").read_text())
 
 
 def told_of(cluster: Cluster, identity: str, seen: int) -> list[str]:
-    """What the victim logged of a repository after the first `seen` bytes."""
-    return [line for line in log_of(cluster).read_bytes()[seen:].decode().splitlines() if identity in line]
+    """What the victim logged of a repository after the first `seen` characters."""
+    return [line for line in cluster.log(VICTIM)[seen:].splitlines() if identity in line]
 
 
 def push(cluster: Cluster, name: str, work: Path, text: str) -> str:

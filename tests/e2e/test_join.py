@@ -141,7 +141,7 @@ def test_wrong_used_expired_and_revoked_secrets_are_refused_and_store_nothing(cl
     assert states[revoked["invitation"]] == "revoked"
     assert states[expired["invitation"]] == "expired"
     assert states[taken["invitation"]] == "open"
-    log = "".join((cluster.node_path(1) / "node.log").read_text())
+    log = cluster.log(1)
     assert log.count('"join_refused"') >= 4
     assert wrong not in log
     assert taken["secret"] not in log
@@ -152,7 +152,7 @@ def test_wrong_used_expired_and_revoked_secrets_are_refused_and_store_nothing(cl
 def test_key_is_replaced_under_calls_without_a_refused_one(cluster: Cluster, work: Path, name: str) -> None:
     git("push", "--quiet", cluster.url(1, name), "main", cwd=work)
     before = {node: keys_of(cluster, node) for node in ("n1", "n2")}
-    log_offset = {node: len(log_of(cluster, node)) for node in cluster.numbers}
+    log_offset = {node: len(cluster.log(node)) for node in cluster.numbers}
     failed: list[str] = []
     is_over = threading.Event()
 
@@ -193,12 +193,12 @@ def test_key_is_replaced_under_calls_without_a_refused_one(cluster: Cluster, wor
             thread.join(timeout=120)
     # While n2 was down, calls to it failed; what must not be is a token that was not believed.
     for node in cluster.numbers:
-        said = log_of(cluster, node)[log_offset[node] :]
+        said = cluster.log(node)[log_offset[node] :]
         assert '"UNAUTHENTICATED"' not in said, said[-3_000:]
     assert not [line for line in failed if "UNAUTHENTICATED" in line or "believe" in line], failed[-1]
     assert keys_of(cluster, "n2") == [new]
     assert keys_of(cluster, "n1") == before["n1"]
-    assert "key_in_use" in log_of(cluster, 2)
+    assert "key_in_use" in cluster.log(2)
     cluster.stop(2)
     cluster.start(2)
     assert cluster.json("node", "show", "n2")["activity"]["reachable"]
@@ -216,10 +216,6 @@ def test_local_cluster_grows_by_up(cluster: Cluster, work: Path, name: str) -> N
 
 def keys_of(cluster: Cluster, node: str) -> list[str]:
     return [key["key_id"] for key in cluster.json("node", "keys", node)["keys"]]
-
-
-def log_of(cluster: Cluster, node: int) -> str:
-    return (cluster.node_path(node) / "node.log").read_text()
 
 
 def join(cluster: Cluster, home: Path, port: int, *arguments: str) -> dict[str, Any]:

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from tests.e2e.cluster import git, list_refs
-from tests.e2e.test_half_applied import VICTIM, log_of, push, told_of
+from tests.e2e.test_half_applied import VICTIM, log_size, push, told_of
 
 
 @pytest.mark.parametrize("is_damaged", [False, True], ids=["sound", "a checksum is damaged at the peers"])
@@ -25,7 +25,7 @@ def test_missed_pushes_are_replayed_where_their_packs_are_sound(cluster, name, w
     assert [list_refs(cluster.url(node, name))["refs/heads/beside"] for node in (1, 2)] == [tip, tip]
     damaged = packs_of(replicas) - before if is_damaged else set()
     flip_checksums(damaged)
-    seen = log_of(cluster).stat().st_size
+    seen = log_size(cluster)
 
     cluster.start(VICTIM)
     cluster.wait_consistent(name)

@@ -89,7 +89,7 @@ def test_nodes_say_that_redis_refuses_them_serve_on_and_take_a_corrected_passwor
                 lambda: ask(refs, token) and AT_POSITION.search(ask(f"{cluster.http(1)}/metrics")[1]),
                 what="reads are answered at ann's position",
             )
-            assert log.read_text().count("password is refused") == 1
+            assert cluster.log(1).count("password is refused") == 1
             assert "barley" not in log.read_text() + doctor.stdout
     finally:
         redis.kill()

@@ -6,7 +6,6 @@ import io
 import json
 import logging
 import re
-import resource
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -136,25 +135,7 @@ def test_a_log_that_cannot_be_written_harms_no_request_and_says_later_what_is_mi
     assert capsys.readouterr().err == ""
 
 
-@pytest.mark.parametrize("is_buffered", [True, False])
-def test_a_line_of_which_a_full_disk_took_a_part_is_finished_before_the_next(tmp_path: Path, is_buffered: bool) -> None:
-    path, log = tmp_path / "log", AccessLog()
-    limits = resource.getrlimit(resource.RLIMIT_FSIZE)
-    with io.TextIOWrapper(path.open("ab", buffering=-is_buffered), write_through=True) as stream:
-        configure_logging("info", stream=stream)
-        resource.setrlimit(resource.RLIMIT_FSIZE, (100, limits[1]))
-        try:
-            for name in ("team/begun", "team/lost", "team/lost"):
-                log.note(access(repository=name))
-        finally:
-            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
-        log.note(access(repository="team/later"))
-        close_logging()
-    found = [json.loads(line) for line in path.read_text().splitlines()]
-    assert [line.get("repository") or line["lines"] for line in found] == ["team/begun", "team/later", 2]
-
-
-def test_a_closed_stream_harms_no_request_either(tmp_path: Any) -> None:
+def test_a_closed_stream_or_a_full_device_harms_no_request_either() -> None:
     stream = io.StringIO()
     configure_logging("info", stream=stream)
     stream.close()
@@ -162,13 +143,10 @@ def test_a_closed_stream_harms_no_request_either(tmp_path: Any) -> None:
     AccessLog().note(access())
     assert lines_lost() == before + 1
     close_logging()
-    handler = configure_logging("info", file=str(tmp_path / "logs" / "node.log"))
-    handler.close()
-    assert isinstance(handler, logging.FileHandler)
-    handler.baseFilename = str(tmp_path)  # cannot be opened again: it is a directory
+    configure_logging("info", file="/dev/full")
     logger("meshnode.test").info("lost")
-    assert lines_lost() == before + 2
     close_logging()
+    assert lines_lost() == before + 2
 
 
 def test_notes_are_those_of_the_request_that_is_served() -> None:

@@ -162,6 +162,7 @@ def test_lines_go_to_a_file_that_is_appended_to(tmp_path: Path, lines: io.String
     for event in ("first", "second"):
         configure_logging("debug", file=str(path))
         EVENTS.debug(event)
+    close_logging()
     assert [json.loads(line)["event"] for line in path.read_text().splitlines()] == ["first", "second"]
     assert lines.getvalue() == ""
 
