@@ -73,7 +73,9 @@ def check_read_replicas(
         if entry.state is NodeState.DELETING:
             raise InvalidRequest("the node is being removed", node=node)
         if node in away and node not in partition.read_replicas:
-            raise InvalidRequest("the node does not answer; start it first", node=node)
+            raise InvalidRequest(
+                "the node does not answer, or its disk takes no writes; start or mend it first", node=node
+            )
 
 
 def check_count(wanted: int) -> None:

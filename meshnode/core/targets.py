@@ -32,7 +32,7 @@ class Cluster:
     """Replicas that a partition without a factor of its own is to have."""
     usage: Collection[NodeUsage] = ()
     away: Collection[NodeId] = ()
-    """Nodes that do not answer."""
+    """Nodes that do not answer, or whose disks take no writes."""
     given_up: Collection[NodeId] = ()
     """Nodes of `away` that no move waits for any longer."""
 
@@ -65,7 +65,11 @@ def plan_targets(cluster: Cluster, *, is_balancing: bool) -> Plan:
         if set(wanted) != set(partition.target or partition.replicas):
             targets[partition.partition] = wanted
     silent = ", ".join(silent_hosts(cluster))
-    reasons = {number: f"{reason}; {silent} does not answer" for number, reason in plan.blocked.items() if silent}
+    reasons = {
+        number: f"{reason}; {silent} does not answer, or its disk takes no writes"
+        for number, reason in plan.blocked.items()
+        if silent
+    }
     return replace(plan, targets=targets, blocked={**plan.blocked, **reasons})
 
 

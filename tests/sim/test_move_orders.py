@@ -9,7 +9,16 @@ from contextlib import suppress
 
 import pytest
 
-from meshnode.base.errors import Draining, InvalidRequest, MeshError, NotFound, OutcomeUnknown, ReadOnly, ReplicaBehind
+from meshnode.base.errors import (
+    Corrupt,
+    Draining,
+    InvalidRequest,
+    MeshError,
+    NotFound,
+    OutcomeUnknown,
+    ReadOnly,
+    ReplicaBehind,
+)
 from meshnode.base.ids import NodeId, PartitionId, RepositoryName
 from meshnode.catalog.memory import CatalogCall, FaultHook, Moment
 from meshnode.core import keys
@@ -167,6 +176,54 @@ def test_a_node_that_died_can_be_removed_and_its_copies_are_made_anew() -> None:
         await check_everything(cluster, clients)
 
     play(story)
+
+
+async def fail_disk(cluster: MemoryCluster, node: NodeId) -> None:
+    """The node goes on answering, but its disk takes no writes and drops nothing."""
+
+    async def refuse(*_: object) -> None:
+        raise Corrupt("Read-only file system")
+
+    await cluster.crash(node)
+    cluster.beats[node] = lambda: asyncio.ensure_future(asyncio.sleep(0, "Read-only file system"))
+    (await cluster.restart(node)).replicas.disk.store.drop = refuse
+    await cluster.clock.sleep(5_000)
+
+
+def test_a_node_whose_disk_has_failed_can_be_removed_while_it_runs() -> None:
+    async def story(cluster: MemoryCluster, _: Watcher, clients: Clients) -> None:
+        await fail_disk(cluster, N3)
+        await cluster.engine("n2").moves.set_state(N3, NodeState.DELETING)
+        await wait_until_forgotten(cluster, N3)
+        assert cluster.nodes[N3].disk.replicas
+        await check_everything(cluster, clients)
+
+    play(story)
+
+
+@pytest.mark.parametrize("asked", [N2, N4])
+def test_a_node_whose_disk_has_failed_gets_no_replicas(asked: NodeId) -> None:
+    async def story(cluster: MemoryCluster, *_: object) -> None:
+        await fail_disk(cluster, N4)
+        plan = await cluster.engine(asked).moves.rebalance(is_dry_run=True)
+        assert {one for move in plan.moves for one in move.entering} == {N5}
+        assert plan.warnings[0].startswith("n4 does not answer, or its disk takes no writes")
+
+    play(story)
+
+
+def test_no_good_copy_is_given_up_for_one_on_a_disk_that_has_failed() -> None:
+    async def story(cluster: MemoryCluster, _: Watcher, clients: Clients) -> None:
+        await clients.stop()  # so no record lists the node
+        await fail_disk(cluster, N3)
+        moves = cluster.engine("n1").moves
+        with pytest.raises(InvalidRequest, match="only 1 of 2 votes"):
+            await moves.set_state(N2, NodeState.DISABLED)
+        await moves.set_factor(2, None)
+        await cluster.clock.sleep(60_000)
+        assert all({N1, N2} <= set(one.replicas) for one in await placed(cluster))
+
+    play(story, count=3)
 
 
 async def wait_until_forgotten(cluster: MemoryCluster, node: NodeId) -> None:

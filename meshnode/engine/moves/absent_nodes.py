@@ -2,6 +2,7 @@
 
     no lease                       away: its process is gone, or has lost the catalog
     a lease, and no answer here    away too: the others do not reach it either (a wrong address, a firewall)
+    a lease that says "stalled"    away too: it answers, but its disk neither takes a copy nor is sure to hold one
     away for `GIVE_UP_MS`          no move waits for it any longer
 
 What is found is advice for plans. Before a step that counts on nodes they are called once more (`do_answer`), and the step
@@ -32,7 +33,7 @@ dropped then."""
 
 @dataclass(frozen=True, slots=True)
 class Absent:
-    """Who does not answer."""
+    """Who is not counted on."""
 
     away: frozenset[NodeId]
     given_up: frozenset[NodeId]
@@ -52,14 +53,14 @@ class AbsentNodes:
     _away_since_ms: dict[NodeId, int] = field(default_factory=dict)
 
     async def look(self, nodes: Collection[NodeId], online: Collection[NodeId], *, is_fresh: bool = False) -> Absent:
-        """Find out who of `nodes` is away; `online` have a lease. `is_fresh`: call everyone, whatever is known."""
+        """Find out who of `nodes` is away; `online` have a lease and a disk that works. `is_fresh`: call everyone, whatever is known."""
         now_ms = self.clock.monotonic_ms()
         places = asyncio.Semaphore(CALLS_AT_ONCE)
         async with asyncio.TaskGroup() as group:
             for node in sorted(set(nodes) & set(online) - {self.own}):
                 if is_fresh or now_ms >= self._good_until_ms.get(node, 0):
                     group.create_task(self._call(node, places), name=f"call {node}")
-        away = frozenset(node for node in nodes if node != self.own and (node not in online or node in self._silent))
+        away = frozenset(node for node in nodes if node not in online or node in self._silent)
         self._away_since_ms = {node: self._away_since_ms.get(node, now_ms) for node in away}
         given_up = frozenset(node for node, since_ms in self._away_since_ms.items() if now_ms - since_ms >= GIVE_UP_MS)
         return Absent(away, given_up)

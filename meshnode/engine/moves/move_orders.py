@@ -184,7 +184,10 @@ def _after(cluster: Cluster, targets: Mapping[PartitionId, tuple[NodeId, ...]]) 
 
 
 def _silence(cluster: Cluster) -> tuple[str, ...]:
-    return tuple(f"{node} does not answer and gets nothing; start it, and ask again" for node in silent_hosts(cluster))
+    return tuple(
+        f"{node} does not answer, or its disk takes no writes, and gets nothing; start or mend it, and ask again"
+        for node in silent_hosts(cluster)
+    )
 
 
 def _lines(blocked: Mapping[PartitionId, str]) -> tuple[str, ...]:

@@ -149,7 +149,7 @@ def _words(step: Step) -> str:
         case AwaitRepair():
             return "waiting for repair"
         case AwaitNode():
-            return "waiting: the node does not answer"
+            return "waiting: the node does not answer, or its disk takes no writes"
         case Retire():
             return "retiring"
         case _:

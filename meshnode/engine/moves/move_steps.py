@@ -77,9 +77,9 @@ class MoveSteps:
         return await self._replace(at, wanted, [Compare(partition_key(partition.partition), revision)], None)
 
     async def _leases_of(self, nodes: Collection[NodeId]) -> list[Compare] | None:
-        """Conditions that these nodes go on having their leases; None where one has none."""
+        """Conditions that these nodes go on having their leases; None where one has none, or its disk takes no writes."""
         entries = await self._catalog.get([online_key(node) for node in nodes]) if nodes else []
-        leases = [Compare(entry.key, entry.revision) for entry in entries if entry is not None]
+        leases = [Compare(one.key, one.revision) for one in entries if one and not decode_online(one.value).is_stalled]
         return leases if len(leases) == len(entries) else None
 
     async def _does_anyone_look(self, partition: Partition) -> bool:

@@ -81,6 +81,8 @@ class ClusterAt:
     control: MoveControl
     online: frozenset[NodeId]
     """Nodes with a lease, whether or not they answer."""
+    stalled: frozenset[NodeId]
+    """Those of them whose disks take no writes."""
 
 
 @dataclass(kw_only=True)
@@ -173,7 +175,7 @@ class Mover:
             return 0
         is_known = self._is_known(now)
         retargeted = await self._retarget(now) + await self._replace_read_replicas(now)
-        removed = await self.removal.run_once(now.cluster, now.online)
+        removed = await self.removal.run_once(now.cluster, now.online - now.stalled)
         moving = [one for one in now.cluster.partitions if is_moving(one)]
         taken = 0
         if not moving:
@@ -216,9 +218,10 @@ class Mover:
             node = decode_node(entry.value)
             nodes[node.node] = node
         usage: list[NodeUsage] = [decode_usage(entry.value) for entry in await read_all(self.site.catalog, USAGE)]
-        leases = await read_all(self.site.catalog, ONLINE)
-        online = frozenset(decode_online(entry.value).node for entry in leases)
-        absent = await self.absent_nodes.look(nodes, online, is_fresh=is_order)
+        leases = [decode_online(entry.value) for entry in await read_all(self.site.catalog, ONLINE)]
+        online = frozenset(lease.node for lease in leases)
+        stalled = frozenset(lease.node for lease in leases if lease.is_stalled)
+        absent = await self.absent_nodes.look(nodes, (online | {self.site.own}) - stalled, is_fresh=is_order)
         return ClusterAt(
             cluster=Cluster(
                 nodes=nodes,
@@ -231,6 +234,7 @@ class Mover:
             revisions={partition.partition: revision for partition, revision in partitions},
             control=MoveControl() if control is None else decode_control(control.value),
             online=online,
+            stalled=stalled,
         )
 
     async def set_targets(self, now: ClusterAt, targets: dict[PartitionId, tuple[NodeId, ...]]) -> int:

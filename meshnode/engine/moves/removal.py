@@ -2,8 +2,8 @@
 
     DELETING --> its replicas move elsewhere (engine/moves/mover.py) --> no partition names it --> entry and accounts go
 
-A node that is offline cannot say that it dropped its copies, so its place on `leaving` lists is taken from it: when it
-comes back it finds no entry of itself and does not start.
+A node that is offline, or whose disk takes no writes, cannot say that it dropped its copies, so its place on `leaving` lists
+is taken from it: when it comes back it finds no entry of itself and does not start.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ class Removal:
     catalog: Catalog
     steps: MoveSteps
 
-    async def run_once(self, cluster: Cluster, online: Collection[NodeId]) -> int:
-        """Take out whoever may go; how many went. Raises CatalogUnavailable."""
+    async def run_once(self, cluster: Cluster, able: Collection[NodeId]) -> int:
+        """Take out whoever may go; how many went. `able`: nodes that can drop their copies. Raises CatalogUnavailable."""
         going = [node.node for node in cluster.nodes.values() if node.state is NodeState.DELETING]
-        return sum([await self._take_out(node, is_online=node in online) for node in sorted(going)])
+        return sum([await self._take_out(node, is_able=node in able) for node in sorted(going)])
 
-    async def _take_out(self, node: NodeId, *, is_online: bool) -> bool:
+    async def _take_out(self, node: NodeId, *, is_able: bool) -> bool:
         """Take one node out, unless a partition still names it.
 
         The entry is read before the partitions: whatever joins a node names its entry AVAILABLE, so what no partition
@@ -51,7 +51,7 @@ class Removal:
         for partition, revision in await read_partitions(self.catalog):
             if node in partition.members or node in partition.target:
                 return False
-            if node in partition.leaving and (is_online or not await self._sign_off(node, partition, revision)):
+            if node in partition.leaving and (is_able or not await self._sign_off(node, partition, revision)):
                 return False
         try:
             done = await self.catalog.transact(

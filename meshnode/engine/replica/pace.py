@@ -94,7 +94,8 @@ class FillPace:
     def _gives_way(self, partition: Partition) -> bool:
         """Whether what this node does for the move of a partition is to leave time to users now."""
         has_users = self._activity.serves_users() or self._clock.monotonic_ms() < self._heard_until_ms
-        is_whole = self._membership.online().keys() >= set(partition.replicas)
+        online = self._membership.online()
+        is_whole = all(node in online and not online[node].is_stalled for node in partition.replicas)
         return has_users and is_whole and self._settings.share_percent < 100
 
     def _gap_ms(self, partition: Partition) -> int:

@@ -82,7 +82,10 @@ def test_a_node_that_does_not_answer_keeps_what_it_has_and_gets_nothing() -> Non
     assert all(set(target) == {N1, N2, N5} for target in plan.targets.values())
     plan = plan_targets(replace(a_cluster(*going[:4]), away={N4}), is_balancing=False)
     assert plan.targets == {}
-    assert plan.blocked[PartitionId(0)] == "needs 3 replicas, and only 2 nodes can have one; n4 does not answer"
+    assert (
+        plan.blocked[PartitionId(0)]
+        == "needs 3 replicas, and only 2 nodes can have one; n4 does not answer, or its disk takes no writes"
+    )
     assert blockers_of_removal(four, N3) == {}, "what goes waits for n4"
     fewer = replace(a_cluster(*FOUR, replicas=(N1, N2, N3, N4)), away={N2})
     assert all(set(one) == {N1, N3, N4} for one in plan_targets(fewer, is_balancing=False).targets.values())

@@ -26,7 +26,7 @@ class Scene:
     def __init__(self, own: NodeId = N4, **settings: int) -> None:
         self.clock = VirtualClock()
         self.activity = NodeActivity(self.clock)
-        self.online = dict.fromkeys((N1, N2, N3, N4))
+        self.online = {node: SimpleNamespace(is_stalled=False) for node in (N1, N2, N3, N4)}
         partitions = {PARTITION: a_partition(N1, N2, N3, joining=(N4,))}
         self.site = a_site(own, clock=self.clock)
         self.membership = SimpleNamespace(partitions=lambda: partitions, online=lambda: self.online)
@@ -135,6 +135,16 @@ def test_a_move_that_brings_back_a_missing_copy_gives_way_to_nobody() -> None:
         return await scene.gaps_ms(10)
 
     assert run_virtual(story()) == {0}
+
+
+def test_fills_do_not_give_way_while_the_disk_of_a_replica_takes_no_writes() -> None:
+    async def story(*, is_stalled: bool) -> set[int]:
+        scene = Scene(share_percent=10)
+        scene.online[N3].is_stalled = is_stalled
+        scene.activity.note_read()
+        return await scene.gaps_ms(10)
+
+    assert (run_virtual(story(is_stalled=False)), run_virtual(story(is_stalled=True))) == ({100}, {0})
 
 
 @pytest.mark.parametrize(
