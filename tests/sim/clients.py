@@ -11,7 +11,7 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final
 
@@ -204,11 +204,12 @@ class Clients:
         actor = f"op{operation.number}"
         may_create = operation.kind == "churn_push" and operation.choice % 2 == 0
         is_led_there = operation.choice // 5 % 2 == 0
+        wanted = request(name, may_create=may_create, actor=actor, is_forwarded=is_led_there)
+        if self._world.plan.has_stalls and operation.choice // 10 % 4:
+            wanted = replace(wanted, is_small=True, is_forwarded=False)
 
         async def attempt(engine: NodeEngine) -> Answer:
-            reply = await engine.transport.receive_pack(
-                request(name, may_create=may_create, actor=actor, is_forwarded=is_led_there), in_pieces(body, 64)
-            )
+            reply = await engine.transport.receive_pack(wanted, in_pieces(body, 64))
             report = b""
             async with aclosing(reply.body) as chunks:  # type: ignore[type-var]
                 async for chunk in chunks:

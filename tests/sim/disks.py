@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from meshnode.base.ids import BEGINNING, Generation, ObjectId, RefName, RefsDigest, RefValue, RoundId
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.engine.replica.replicas import Disk
+from meshnode.git.disk.threads import finish_once_begun
 from meshnode.git.memory.store import open_memory_stores
 from meshnode.git.replica.stores import Stores
 from meshnode.ports import (
@@ -37,6 +38,16 @@ def open_disk(process: Process, disk: SimDisk, auditor: Auditor) -> Disk:
     )
 
 
+def _whole_where_it_hangs(step):
+    """A step that has met a hanging disk cannot be broken off: it takes effect when the disk is back, whoever has left."""
+
+    async def run(store, *arguments, **named):
+        work = step(store, *arguments, **named)
+        return await (finish_once_begun(work) if store._pace.is_hanging else work)
+
+    return run
+
+
 class _Store:
     """`ReplicaStore` behind the gate."""
 
@@ -63,6 +74,7 @@ class _Store:
         await self._process.gate()
         return await self._inner.load(key)
 
+    @_whole_where_it_hangs
     async def prepare(self, round_: Round) -> None:
         await self._pace.pass_(self._process)
         self._auditor.note_round(round_)
@@ -74,18 +86,21 @@ class _Store:
         await self._inner.prepare(round_)
         self._disk.note_synced(round_.key)
 
+    @_whole_where_it_hangs
     async def apply(self, round_: Round, *, is_published: bool = True) -> ReplicaState:
         await self._pace.pass_(self._process)
         self._auditor.check_apply(self._process.name, round_)
         with self._disk.dropping(round_.key, keeps_packs=True):
             return await self._inner.apply(round_, is_published=is_published)
 
+    @_whole_where_it_hangs
     async def discard(self, key: ReplicaKey, round_id: RoundId) -> None:
         await self._pace.pass_(self._process)
         with self._disk.dropping(key):
             await self._inner.discard(key, round_id)
         self._auditor.check_replica(self._process.name, key, f"after discard of {round_id[:6]}")
 
+    @_whole_where_it_hangs
     async def replace(
         self,
         state: ReplicaState,
@@ -118,6 +133,7 @@ class _Store:
         await self._inner.put_back(key, copy)
         self._auditor.check_replica(self._process.name, key, "after it was put back")
 
+    @_whole_where_it_hangs
     async def drop(self, key: ReplicaKey) -> bool:
         await self._pace.pass_(self._process)
         is_gone = await self._inner.drop(key)

@@ -130,6 +130,12 @@ class FaultInjector:
                 world.media[node].pace.is_crawling = True
                 await self._last(fault)
                 world.media[node].pace.is_crawling = False
+            case "hanging_disk":
+                for name in fault.nodes:
+                    world.media[NodeId(name)].pace.is_hanging = True
+                await self._last(fault)
+                for name in fault.nodes:
+                    world.media[NodeId(name)].pace.is_hanging = False
             case "positions_cut":
                 world.positions.cut.add(node)
                 await self._last(fault)

@@ -1,6 +1,7 @@
 """Pushes handed from one simulated node to another: implements what `ports.RemoteTransport` says of them.
 
     header -> leader takes the push -> position -> body, piece by piece -> the whole answer, or nothing
+    a small push, whole -> the whole answer, or nothing
 
 A piece that is lost breaks the stream off, as a connection would.
 """
@@ -14,13 +15,15 @@ from typing import Any
 
 from meshnode.base.errors import MeshError, OutcomeUnknown, PeerUnavailable
 from meshnode.base.ids import NodeId
-from meshnode.base.iterators import closing
+from meshnode.base.iterators import closing, once
 from meshnode.engine.node import NodeEngine
-from meshnode.ports import GitService, TransportReply, TransportRequest
+from meshnode.ports import GitService, PushOutcome, TransportReply, TransportRequest
 from tests.sim.network import STREAM_MS, Network, SimPeers
 from tests.sim.process import Process
 
 OPEN_S = 5
+SMALL_MS = 11_000
+"""When the connection of a small push whose answer is lost is found dead: while its client still waits."""
 
 
 class SimHandovers:
@@ -65,6 +68,33 @@ class SimHandovers:
             raise
         return replace(taken.result(), body=self._answered(node, answer, body, pieces))
 
+    async def receive_small_pack(self, node: NodeId, request: TransportRequest, data: bytes) -> TransportReply:
+        """One small push, there and back in one call."""
+
+        async def lead(engine: NodeEngine) -> TransportReply:
+            try:
+                reply = await engine.transport.receive_pack(request, once(data))
+            except MeshError as refusal:
+                refusal.fields["is_untouched"] = not isinstance(refusal, OutcomeUnknown)
+                raise
+            said, ending = b"", None
+            try:
+                async with closing(reply.body) as chunks:
+                    async for chunk in chunks:
+                        said += chunk
+            except MeshError as error:
+                ending = error if error.nothing_written or isinstance(error, OutcomeUnknown) else _unknown(node)
+                ending.fields["is_untouched"] = False
+            return replace(reply, body=_told(said, ending), outcome=PushOutcome(generation=reply.outcome.generation))
+
+        self._network.count("small pushes handed over")
+        try:
+            return await self._peers.call(node, lead, timeout_ms=SMALL_MS)
+        except PeerUnavailable as error:
+            if error.fields.get("is_untouched"):
+                raise
+            raise _unknown(node) from error
+
     async def _say_taken(self, node: NodeId, taken: asyncio.Future[TransportReply], reply: TransportReply) -> None:
         if await self._network.travel(node, self._process.name) and not taken.done():
             taken.set_result(reply)
@@ -87,7 +117,7 @@ class SimHandovers:
                 yield chunk
         except PeerUnavailable as error:
             self._network.count("pushes handed over and not answered for")
-            raise OutcomeUnknown("the node that led the push did not say what became of it", node=node) from error
+            raise _unknown(node) from error
         finally:
             await _end(answer)
 
@@ -96,6 +126,17 @@ class SimHandovers:
         if not await self._network.travel(self._process.name, node):
             raise PeerUnavailable("the connection broke", node=node)
         pieces.put_nowait(piece)
+
+
+def _unknown(node: NodeId) -> OutcomeUnknown:
+    return OutcomeUnknown("the node that led the push did not say what became of it", node=node)
+
+
+async def _told(said: bytes, ending: MeshError | None) -> AsyncIterator[bytes]:
+    if said:
+        yield said
+    if ending is not None:
+        raise ending
 
 
 async def _arriving(pieces: asyncio.Queue[bytes | None]) -> AsyncIterator[bytes]:

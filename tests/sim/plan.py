@@ -76,6 +76,11 @@ CROWD_FROM: Final = 800
 """Number of the first operation of a crowd."""
 CROWD_REFS: Final = (*REFS, *(f"refs/heads/crowd/{number}" for number in range(8)))
 
+STALLS_FROM: Final = 10_000_000
+"""Seeds from here on have crowds, and disks that hang. Others keep the plans that they always had."""
+STALLS_STRETCH: Final = 3
+"""Their time of faults is so much longer: it takes seconds until a disk counts as stalled, and more until a push leaves it."""
+
 LOSING: Final = {"lost_disk", "torn_record"}
 """Faults that take what a node has promised to keep. One node of a run meets them all: what a quorum holds is safe
 only while fewer disks than that are lost."""
@@ -167,6 +172,13 @@ class Plan:
     """A node that stays drained when all faults have ended, "" for none."""
     has_positions: bool = False
     """Whether there are users whose reads follow their positions."""
+    has_stalls: bool = False
+    """Whether disks may hang, and nodes watch for that."""
+
+    @property
+    def faults_ms(self) -> int:
+        """The time of faults."""
+        return FAULTS_MS * STALLS_STRETCH if self.has_stalls else FAULTS_MS
 
     def with_parts(self, faults: tuple[Fault, ...], operations: tuple[Operation, ...]) -> Plan:
         """The same run with other faults and operations."""
@@ -178,7 +190,32 @@ def make_plan(seed: int) -> Plan:
     plan = _make_plan(seed)
     if seed < POSITIONS_FROM:
         return plan
-    return _with_positions(plan) if seed < CROWDS_FROM else _with_crowds(plan)
+    if seed < CROWDS_FROM:
+        return _with_positions(plan)
+    return _with_crowds(plan) if seed < STALLS_FROM else _with_stalls(_with_crowds(plan), plan.operations)
+
+
+def _with_stalls(plan: Plan, others: tuple[Operation, ...]) -> Plan:
+    """The same run over a longer time, with disks that hang; mostly from the moment at which an operation begins."""
+    chance = Random(f"stalls {plan.seed}")
+    operations = [replace(one, at_ms=one.at_ms * STALLS_STRETCH) for one in dict.fromkeys((*others, *plan.operations))]
+    faults = [replace(one, at_ms=one.at_ms * STALLS_STRETCH) for one in plan.faults if chance.random() < 0.5]
+    stalls = [
+        Fault(
+            at_ms=chance.choice(operations).at_ms + chance.choice((0, 3, 10, 30, 1_000)),
+            kind="hanging_disk",
+            nodes=tuple(chance.sample(plan.nodes, k=chance.choice((1, 1, 1, 2, len(plan.nodes))))),
+            duration_ms=chance.choice((2_000, 4_500, 5_500, 7_000, 12_000)),
+        )
+        for _ in range(chance.randint(1, 4))
+    ]
+    return replace(
+        plan,
+        has_stalls=True,
+        weather=plan.weather if chance.random() < 0.5 else CALM,
+        faults=(*faults, *stalls),
+        operations=tuple(operations),
+    )
 
 
 def _with_crowds(plan: Plan) -> Plan:

@@ -25,7 +25,17 @@ from meshnode.engine.write.shared_rounds import SmallWrite
 from meshnode.engine.write.shipping import Shipment
 from meshnode.engine.write.writer import Draft
 from meshnode.git.replica.state import state_after
-from meshnode.ports import Compare, Consistency, ConsistencyLevel, ReadView, RefsSnapshot, Vote, VoteKind, WriteResult
+from meshnode.ports import (
+    Compare,
+    Consistency,
+    ConsistencyLevel,
+    ReadView,
+    RefsSnapshot,
+    TransportRequest,
+    Vote,
+    VoteKind,
+    WriteResult,
+)
 from tests.sim.world import Plant
 
 
@@ -416,6 +426,22 @@ def _mix_up_request_keys(engine: NodeEngine) -> None:
     shared._make_round = make_round  # type: ignore[method-assign]
 
 
+def _forget_the_first_leader(engine: NodeEngine) -> None:
+    """Leads a small push anew as if nobody had had it."""
+    right = engine.transport._prepare
+
+    async def find_nothing(*_: object, **__: object) -> None:
+        return None
+
+    async def prepare(request: TransportRequest, *args: Any) -> Any:
+        run = await right(request, *args)
+        if request.is_small and request.since is not None:
+            run._find_done, run._is_settled = find_nothing, True
+        return run
+
+    engine.transport._prepare = prepare  # type: ignore[method-assign]
+
+
 def _inherit_without_branches(engine: NodeEngine) -> None:
     """Gives a fork its parent's HEAD and nothing else."""
     store = engine.replicas.disk.store._inner
@@ -451,4 +477,5 @@ BUGS: dict[str, Plant] = {
     "apply half a shared round": _apply_half_a_shared_round,
     "write what was refused beside others": _write_what_was_refused,
     "mix up the request keys of a shared round": _mix_up_request_keys,
+    "forget that a small push had a leader before": _forget_the_first_leader,
 }

@@ -27,10 +27,13 @@ class DiskPace:
         self.chance = chance
         self.slow = 0.0
         self.is_crawling = False
+        self.is_hanging = False
 
     async def pass_(self, process: Process) -> None:
         """Wait for the disk; a process that dies meanwhile has not written."""
         await process.gate()
+        while self.is_hanging and process.is_alive:  # noqa: ASYNC110 - time is virtual
+            await asyncio.sleep(0.05)
         if self.is_crawling:
             await asyncio.sleep(self.chance.randint(20, 400) / 1000)
         elif self.slow and self.chance.random() < self.slow:
@@ -38,6 +41,11 @@ class DiskPace:
         else:
             await asyncio.sleep(int(self.chance.random() * 3) / 1000)
         await process.gate()
+
+    async def beat(self, process: Process) -> str:
+        """The small write by which a node watches its disk."""
+        await self.pass_(process)
+        return ""
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,6 @@
 """One run of one plan, from an empty cluster to the verdict.
 
-cluster and repositories, calm -> faults and clients, FAULTS_MS and what clients still wait for
+cluster and repositories, calm -> faults and clients, `Plan.faults_ms` and what clients still wait for
 -> every fault ends, dead nodes start -> everything must converge -> one more write and read everywhere -> checks
 """
 
@@ -21,7 +21,7 @@ from meshnode.ports import Consistency
 from tests.sim.clients import Clients, Ending
 from tests.sim.faults import FaultInjector
 from tests.sim.linearizability import Verdict, check_register
-from tests.sim.plan import FAULTS_MS, Operation, Plan, make_plan
+from tests.sim.plan import Operation, Plan, make_plan
 from tests.sim.story import Story
 from tests.sim.virtual_time import EndlessError, StuckError, run_virtual
 from tests.sim.world import Plant, World, no_bug
@@ -117,7 +117,7 @@ class _Run:
     async def _trouble(self) -> None:
         faults = asyncio.ensure_future(FaultInjector(self._world).run())
         work = asyncio.ensure_future(self._clients.run(self._plan.operations))
-        await asyncio.wait({faults, work}, timeout=FAULTS_MS / 1000)
+        await asyncio.wait({faults, work}, timeout=self._plan.faults_ms / 1000)
         faults.cancel()
         await asyncio.wait({faults})
         if not faults.cancelled() and (error := faults.exception()) is not None:

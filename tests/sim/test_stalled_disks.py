@@ -16,6 +16,8 @@ from meshnode.engine.write.slow_leader import KEEP_ALIVE_S
 from meshnode.git.disk.threads import finish_once_begun
 from meshnode.ports import Consistency
 from tests.sim.memory_cluster import SETTINGS, MemoryCluster
+from tests.sim.plan import STALLS_FROM
+from tests.sim.pool import run_many
 from tests.sim.pushes import in_pieces, push_bytes, request
 from tests.sim.test_cluster import NAME, play
 from tests.sim.test_lone_writers import led_by, nodes
@@ -179,3 +181,10 @@ def test_the_last_good_copy_is_a_source_of_repairs_though_its_disk_takes_no_writ
         assert third not in (await cluster.record(NAME)).inconsistent
 
     play_on_disks(story)
+
+
+@pytest.mark.parametrize("runs", [12, pytest.param(500, marks=pytest.mark.proof)])
+def test_small_pushes_under_faults_and_disks_that_hang(runs: int) -> None:
+    failed, counts = run_many(STALLS_FROM, runs, jobs=2)
+    assert failed == []
+    assert min(counts["fault: hanging_disk"], counts["small pushes handed over"]) > runs, counts

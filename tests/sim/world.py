@@ -156,12 +156,14 @@ class World:
         faults = CatalogFaults(process, self.network, self.catalog, self.auditor)
         self.catalog_faults[name] = faults
         catalog: Catalog = self.catalog.client(faults)
+        pace, is_watching = self.media[name].pace, self.plan.has_stalls and name not in self.outdated
         engine = NodeEngine(
             own=name,
             version="sim",
             world=Adapters(
                 disk=open_disk(process, self.media[name], self.auditor),
                 upkeep=MemoryUpkeep(),
+                disk_beat=(lambda: process.spawn(pace.beat(process))) if is_watching else None,
                 catalog=FirstRelease(catalog) if name in self.outdated else catalog,
                 clock=clock,
                 entropy=self.entropy,
@@ -273,7 +275,7 @@ class World:
         for name, disk in self.disks.items():
             disk.is_full = False
             pace = self.media[name].pace
-            pace.slow, pace.is_crawling = 0.0, False
+            pace.slow, pace.is_crawling, pace.is_hanging = 0.0, False, False
             await self.set_state(name, NodeState.DRAINING if name == self.plan.drained else NodeState.AVAILABLE)
 
     async def end(self) -> None:
