@@ -267,7 +267,7 @@ class RequestVerifier:
         self._replay = replay
         self._settings = settings
         self._sessions = SessionTable()
-        self._started_ms = clock.wall_ms()
+        self._started_ms, self._started_monotonic_ms = clock.wall_ms(), clock.monotonic_ms()
 
     def verify(
         self, authorization: str, *, method: str, body: bytes | None, is_replay_refused: bool
@@ -397,9 +397,17 @@ class RequestVerifier:
 
     def _use_up(self, token: Unverified, verified: VerifiedRequest) -> None:
         # The second below the start: other libraries cut `iat` to whole seconds.
-        if token.time_ms("iat") < self._started_ms - 1000:
+        if (early_ms := self._started_ms - 1000 - token.time_ms("iat")) > 0 and early_ms > self._set_back_ms():
             raise Unauthenticated("token is older than this process and might have been used; sign a new one")
         self._replay.remember(verified.caller.issuer, verified.jti, self._clock.monotonic_ms())
+
+    def _set_back_ms(self) -> int:
+        """How far the clock was set back since the start, as when a machine boots with a wrong one. Else the start would lie
+        in the future, and every write be refused until then. A step within the skew counts as none: it is waited out.
+        """
+        running_ms = self._clock.monotonic_ms() - self._started_monotonic_ms
+        step_ms = self._started_ms + running_ms - self._clock.wall_ms()
+        return step_ms if step_ms > self._settings.skew_ms else 0
 
 
 def find_key(registry: KeyRegistry, issuer: str, key_id: str, now_ms: int) -> KnownKey:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
@@ -310,6 +311,23 @@ def test_token_from_before_the_process_began_may_read_but_not_write() -> None:
     check(restarted, signed.token)
     with pytest.raises(Unauthenticated, match="older than this process"):
         check(restarted, signed.token, is_mutating=True)
+
+
+@pytest.mark.parametrize(("ahead_ms", "is_taken"), [(3_600_000, True), (120_001, True), (120_000, False)])
+def test_a_node_that_started_with_its_clock_ahead_takes_writes_once_that_is_set(ahead_ms: int, is_taken: bool) -> None:
+    right, own = StillClock(), StillClock()
+    signer = application_signer("web", right)
+    before = signer.request_token(audience="n2", method=METHOD, first_body=BODY)
+    right.now_ms = own.now_ms = right.now_ms + 1_001
+    own.wall_ms = lambda: own.now_ms + ahead_ms
+    checker = verifier(own)
+    del own.wall_ms
+    right.now_ms = own.now_ms = right.now_ms + 5_000
+    after = signer.request_token(audience="n2", method=METHOD, first_body=BODY)
+    with nullcontext() if is_taken else pytest.raises(Unauthenticated, match="older than this process"):
+        check(checker, after.token, is_mutating=True)
+    with pytest.raises(Unauthenticated, match="older than this process"):
+        check(checker, before.token, is_mutating=True)
 
 
 def test_full_replay_memory_refuses_mutating_calls_only() -> None:
