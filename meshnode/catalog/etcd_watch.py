@@ -6,6 +6,9 @@
           |                        tell "anything"                                |
           +-----------------------------------------------------------------------+
 
+Etcd sends a message for each revision to a watch that has caught up, and a thousand revisions in one to a watch that is behind. Each
+message costs every node a fifth of a millisecond. So a watch that is flooded leaves its stream, rests, and takes the next (`_Pace`).
+
 Rule: the place in the history is this client's, so a new stream goes on behind the last revision that was
 delivered: nothing is lost, nothing comes twice, and the order stays. A member that is silent is asked for a sign
 of life each second; only its presence counts, not its revision, which etcd before 3.4.25 could report too early.
@@ -40,6 +43,13 @@ REPLAY_SILENCE_S: Final = 0.6
 PICK_S: Final = 5.0
 BEHIND_MAX: Final = 6
 """Members in a row that may lag, over about two seconds, before the history itself must have gone back."""
+REST_S: Final = 0.12
+"""Rest of a flooded watch. With the wait for etcd's next look at those who are behind, hints then come five times a second."""
+FLOOD_EVENTS: Final = 20
+FLOOD_S: Final = 0.25
+"""So many events within this time are a flood; with half as many, new streams cost what they save."""
+BATCH_REVISIONS: Final = 1_000
+"""What etcd puts into one message at most (`watchBatchMaxRevs`): behind so many more are waiting, and there is no time to rest."""
 
 _PATH: Final = "/etcdserverpb.Watch/Watch"
 
@@ -56,6 +66,25 @@ class _Place:
     """Members in a row that have not come as far as `next_revision`."""
     is_denied: bool = False
     """The last stream was refused for who asks. The next one has a new token: etcd 3.5.3 to 3.5.5 says so of an old one."""
+
+
+@dataclass(slots=True)
+class _Pace:
+    """How quickly events come."""
+
+    since_s: float = 0.0
+    events: int = 0
+
+    def is_flooded_by(self, events: int) -> bool:
+        """Note the events of one message; whether it pays to rest."""
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self.since_s > FLOOD_S:
+            self.since_s, self.events = now_s, 0
+        self.events += events
+        if self.events < FLOOD_EVENTS or events >= BATCH_REVISIONS:
+            return False
+        self.since_s, self.events = now_s, 0
+        return True
 
 
 class _Broken(Exception):
@@ -75,7 +104,7 @@ async def watch_range(
     """
     if members.is_closed:
         raise CatalogUnavailable("the catalog is closed")
-    place = _Place()
+    place, pace = _Place(), _Pace()
     request = pb.WatchCreateRequest(key=key, range_end=range_end)
     while not members.is_closed:
         try:
@@ -92,6 +121,9 @@ async def watch_range(
                     for event in _hints(response, place, prefix_bytes):
                         yield event
                     place.breaks, place.is_denied = 0, False
+                    if response.events and pace.is_flooded_by(len(response.events)):
+                        break
+            await asyncio.sleep(REST_S)
         except Forbidden:
             if place.is_denied or not members.forget_token(metadata):
                 raise

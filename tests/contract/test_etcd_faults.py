@@ -383,6 +383,26 @@ async def test_a_watch_over_leader_kills_loses_nothing_and_keeps_the_order(clust
     assert [event.key for event in watching.events].count("") == 1
 
 
+async def test_a_flooded_watch_loses_nothing_and_keeps_the_order(cluster: EtcdCluster) -> None:
+    async with connected(cluster, await cluster.follower()) as watcher, connected(cluster) as writer:
+        watching = Watching(watcher, "a/")
+        try:
+            await watching.until(bool)
+            for wave in range(20):
+                keys = [f"a/{wave}/{number}" for number in range(30)]
+                await asyncio.gather(
+                    *(insist(partial(writer.transact, [Compare(key, 0)], [Put(key, b"")])) for key in keys)
+                )
+            entries = await writer.range("a/")
+            await watching.until(lambda events: events[-1].revision >= max(entry.revision for entry in entries))
+        finally:
+            await watching.close()
+    assert len(entries) == 600
+    assert [(event.revision, event.key) for event in watching.events[1:]] == sorted(
+        (one.revision, one.key) for one in entries
+    )
+
+
 async def test_a_watch_whose_place_was_compacted_says_that_anything_may_have_changed(cluster: EtcdCluster) -> None:
     follower = await cluster.follower()
     async with connected(cluster, follower, is_alone=True) as watcher, connected(cluster) as writer:

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import asdict
 from datetime import timedelta
+from itertools import count
 from pathlib import Path
 
 import grpc
@@ -15,8 +16,10 @@ import pytest
 
 from meshnode.auth.tls import server_credentials
 from meshnode.base.errors import CatalogUnavailable, Forbidden, OutcomeUnknown
+from meshnode.catalog import etcd_watch
 from meshnode.catalog.etcd import EtcdCatalog
 from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
+from meshnode.catalog.etcd_watch import BATCH_REVISIONS, FLOOD_EVENTS
 from meshnode.config import CatalogSettings
 from meshnode.ports import Put, WatchEvent
 from tests.adapters.catalog.fake_etcd import (
@@ -239,6 +242,32 @@ async def test_a_watch_goes_on_behind_the_last_revision_it_delivered() -> None:
         assert seen == [WatchEvent("", 10), WatchEvent("a/1", 11), WatchEvent("a/2", 12), WatchEvent("a/3", 14)]
         assert [watch.create_request.start_revision for watch in member.watches] == [0, 13, 13, 13]
         assert {watch.create_request.key for watch in member.watches} == {b"/meshnode/a/"}
+
+
+@pytest.mark.parametrize(
+    ("sizes", "window_s", "starts"),
+    [
+        ([1] * (FLOOD_EVENTS - 1), 300, [0]),
+        ([1] * FLOOD_EVENTS, 300, [0, 11 + FLOOD_EVENTS]),
+        ([1] * FLOOD_EVENTS, -1, [0]),
+        ([FLOOD_EVENTS], -1, [0, 11 + FLOOD_EVENTS]),
+        ([BATCH_REVISIONS] * 2, 300, [0]),
+    ],
+    ids=["few", "a flood", "as many, slowly", "as many in one message", "etcd has more waiting"],
+)
+async def test_a_flooded_watch_takes_what_comes_next_from_a_new_stream(sizes, window_s, starts, monkeypatch) -> None:
+    monkeypatch.setattr(etcd_watch, "FLOOD_S", window_s)
+    revisions = count(11)
+    first = [changed(*(("a/1", next(revisions)) for _ in range(size))) for size in sizes]
+    last = changed(("a/2", next(revisions)))
+    async with (
+        FakeEtcd({}, [[created(10), *first, last], [created(9_000), last]]) as member,
+        connected(member) as catalog,
+    ):
+        hints = catalog.watch("a/")
+        seen = [(await anext(hints)).revision for _ in range(sum(sizes) + 2)]
+        assert seen == list(range(10, 12 + sum(sizes)))
+        assert [watch.create_request.start_revision for watch in member.watches] == starts
 
 
 async def test_a_watch_that_was_compacted_away_starts_anew_with_anything_may_have_changed() -> None:
