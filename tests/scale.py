@@ -28,8 +28,8 @@ PLACES_A_NODE: Final = 8
 """Replicas of partitions that a node has at least, so that they can be spread evenly."""
 QUOTA_BYTES: Final = 8 << 30
 """What etcd's own documents call the most for its database."""
-ETCD_WRITES_S: Final = 10_000
-"""What three members on fast disks make durable."""
+WRITES_S: Final = 3_000
+"""What each node follows with a quarter of a core; three members of etcd on fast disks make 10,000 durable."""
 VERSIONS: Final = 3
 """Versions kept of a record, before an hour's compaction and after it, with room for indexes."""
 REFRESH_S: Final = 5
@@ -46,9 +46,9 @@ def main() -> int:
     entry_bytes = _entry_bytes()
     by_places = ceil(asked.nodes * PLACES_A_NODE / (PARTITION_COUNT * FACTOR))
     by_room = ceil(asked.repositories * entry_bytes * VERSIONS / QUOTA_BYTES)
-    by_writes = ceil(asked.writes / ETCD_WRITES_S)
+    by_writes = ceil(asked.writes / WRITES_S)
     clusters = max(by_places, by_room, by_writes, 1)
-    nodes = ceil(asked.nodes / clusters)
+    nodes = max(FACTOR, ceil(asked.nodes / clusters))
     print(
         f"clusters, each with its own catalog   {clusters:>12,}   (places {by_places}, room {by_room}, writes {by_writes})"
     )

@@ -20,7 +20,7 @@ def test_a_cluster_ends_where_its_partitions_or_its_catalog_do(
     def clusters(*arguments: str) -> str:
         return figures(capsys, monkeypatch, *arguments)["clusters, each with its own catalog"]
 
-    assert clusters("--nodes", "10", "--repositories", "100000") == "1"
+    assert clusters("--nodes", "10", "--repositories", "100000", "--writes", "3000") == "1"
     assert clusters("--nodes", "1000", "--repositories", "100000") == "11"
     assert int(clusters("--nodes", "10", "--repositories", "10000000")) in range(2, 5)
-    assert clusters("--nodes", "10", "--repositories", "1000", "--writes", "15000") == "2"
+    assert clusters("--nodes", "10", "--repositories", "1000", "--writes", "15000") == "5"
