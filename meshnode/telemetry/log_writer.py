@@ -12,6 +12,7 @@ import stat
 import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
 from queue import SimpleQueue
 from typing import Final
 
@@ -67,6 +68,7 @@ class LogWriter:
         self._waiting.put(None)
 
     def _run(self) -> None:
+        self._rest = b"\n" if self._is_file and _ends_within_a_line(self._fd) else b""
         while True:
             taken = [self._waiting.get()]
             taken += [self._waiting.get() for _ in range(self._waiting.qsize())]
@@ -118,3 +120,11 @@ class LogWriter:
                 room = select.poll()
                 room.register(self._fd, select.POLLOUT)
                 room.poll()
+
+
+def _ends_within_a_line(fd: int) -> bool:
+    """Whether the last process left a part of a line in the file, or a power cut left zeros."""
+    with contextlib.suppress(OSError), Path(f"/proc/self/fd/{fd}").open("rb") as file:  # `fd` may be for writing only
+        file.seek(-1, os.SEEK_END)
+        return file.read(1) != b"\n"
+    return False

@@ -115,6 +115,17 @@ def test_a_line_of_which_a_full_disk_took_a_part_is_finished_before_the_next(tmp
     assert sum(lost) == 4 - kept
 
 
+@pytest.mark.parametrize(("left", "gap"), [(b"", b""), (b"whole\n", b""), (b'{"ti', b"\n"), (bytes(9), b"\n")])
+def test_the_first_line_does_not_continue_what_a_power_cut_left(tmp_path, left, gap):
+    (tmp_path / "log").write_bytes(left)
+    with (tmp_path / "log").open("ab") as file:
+        writer = writer_for(file.fileno(), [])
+    writer.put(LINES[0])
+    writer.flush()
+    writer.close()
+    assert (tmp_path / "log").read_bytes() == left + gap + LINES[0]
+
+
 def test_lines_are_counted_when_the_reader_has_gone():
     lost = []
     with narrow_pipe(lost) as (writer, _):
