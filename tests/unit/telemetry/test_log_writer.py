@@ -30,7 +30,7 @@ def writer_for(fd, lost):
 
 @contextmanager
 def narrow_pipe(lost, *, is_blocking=True):
-    """A writer whose pipe holds forty of `LINES`, and its other end."""
+    """A writer whose pipe holds one page, and its other end."""
     out, into = os.pipe()
     fcntl.fcntl(into, fcntl.F_SETPIPE_SZ, select.PIPE_BUF)
     os.set_blocking(into, is_blocking)
@@ -67,9 +67,10 @@ def test_no_more_than_the_limit_waits_and_the_log_says_how_many_lines_are_missin
         for line in LINES:
             writer.put(line)
         writer.close()
+        in_pipe = fcntl.fcntl(reader, fcntl.F_GETPIPE_SZ) // 100
         found = reader.readlines()
     kept = [line for line in found if not line.endswith(b"lost\n")]
-    assert 100 <= len(kept) <= 140
+    assert 100 <= len(kept) <= 100 + in_pipe
     assert kept == sorted(set(kept) & set(LINES))
     assert sum(int(line.split()[0]) for line in found if line not in kept) == sum(lost) == len(LINES) - len(kept)
 
