@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from meshnode.base.errors import Fenced, MeshError, QuorumLost, ReplicaBehind
+from meshnode.base.errors import Corrupt, Fenced, MeshError, QuorumLost, ReplicaBehind
 from meshnode.base.ids import NodeId, PartitionId, RefName, RepositoryName
 from meshnode.catalog.memory import CatalogCall, FaultHook, Moment
 from meshnode.config import RebalanceSettings
@@ -152,6 +152,18 @@ def planner(cluster: MemoryCluster, node: str, hook: FaultHook | None = None) ->
         raise_format=engine.mover.raise_format,
         settings=BY_HAND,
     )
+
+
+async def fail_disk(cluster: MemoryCluster, node: NodeId) -> None:
+    """The node goes on answering, but its disk takes no writes and drops nothing."""
+
+    async def refuse(*_: object) -> None:
+        raise Corrupt("Read-only file system")
+
+    await cluster.crash(node)
+    cluster.beats[node] = lambda: asyncio.ensure_future(asyncio.sleep(0, "Read-only file system"))
+    (await cluster.restart(node)).replicas.disk.store.drop = refuse
+    await cluster.clock.sleep(5_000)
 
 
 async def order(cluster: MemoryCluster, number: int, *target: str, factor: int | None = None) -> None:

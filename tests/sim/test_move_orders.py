@@ -10,7 +10,6 @@ from contextlib import suppress
 import pytest
 
 from meshnode.base.errors import (
-    Corrupt,
     Draining,
     InvalidRequest,
     MeshError,
@@ -26,7 +25,7 @@ from meshnode.core.nodes import NodeState
 from meshnode.core.partition import Partition
 from meshnode.ports import Consistency
 from tests.sim.memory_cluster import PARTITIONS, MemoryCluster
-from tests.sim.moves import Clients, Watcher
+from tests.sim.moves import Clients, Watcher, fail_disk
 from tests.sim.virtual_time import run_virtual
 
 Story = Callable[[MemoryCluster, Watcher, Clients], Awaitable[None]]
@@ -176,18 +175,6 @@ def test_a_node_that_died_can_be_removed_and_its_copies_are_made_anew() -> None:
         await check_everything(cluster, clients)
 
     play(story)
-
-
-async def fail_disk(cluster: MemoryCluster, node: NodeId) -> None:
-    """The node goes on answering, but its disk takes no writes and drops nothing."""
-
-    async def refuse(*_: object) -> None:
-        raise Corrupt("Read-only file system")
-
-    await cluster.crash(node)
-    cluster.beats[node] = lambda: asyncio.ensure_future(asyncio.sleep(0, "Read-only file system"))
-    (await cluster.restart(node)).replicas.disk.store.drop = refuse
-    await cluster.clock.sleep(5_000)
 
 
 def test_a_node_whose_disk_has_failed_can_be_removed_while_it_runs() -> None:

@@ -28,6 +28,7 @@ from tests.sim.moves import (
     PlannerDiedError,
     Watcher,
     create_in,
+    fail_disk,
     order,
     planner,
     run_planner,
@@ -237,6 +238,25 @@ def test_a_step_is_refused_where_the_node_lost_its_lease_behind_the_planners_bac
             await mover.run_once()
         assert N4 not in cluster.running(), "the step was tried"
         assert watcher.switches == [], "and refused"
+
+    play(story)
+
+
+def test_a_step_is_refused_where_the_disk_of_the_node_failed_behind_the_planners_back() -> None:
+    async def story(cluster: MemoryCluster, *_: object) -> None:
+        empty = PartitionId(PARTITION + 1)
+        await order(cluster, empty, "n1", "n2", "n4")
+        mover = planner(cluster, "n1")
+        take = mover.steps.take
+
+        async def fail_and_take(*arguments):
+            await fail_disk(cluster, N4)
+            return await take(*arguments)
+
+        mover.steps.take = fail_and_take
+        assert await mover.run_once() == 0
+        assert cluster.engine("n1").membership.is_stalled(N4), "the step was tried"
+        assert N4 not in (await cluster.partition(empty)).members
 
     play(story)
 
