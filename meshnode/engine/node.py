@@ -39,6 +39,7 @@ from meshnode.engine.ground.entry_feed import EntryFeed
 from meshnode.engine.ground.family_notes import FamilyNotes
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.meter import Meter
+from meshnode.engine.ground.own_lease import OwnLease
 from meshnode.engine.ground.partition_records import PartitionRecords
 from meshnode.engine.ground.read_replica_notes import ReadReplicaNotes
 from meshnode.engine.ground.records import Records
@@ -205,14 +206,13 @@ class NodeEngine:
         self.read_replica_notes = ReadReplicaNotes(own=own, supervisor=self.supervisor, write=world.note_read_replicas)
         self.membership = ClusterMembership(
             site=self.site,
-            version=version,
-            settings=replication,
             on_keys=world.on_keys,
             on_change=self._on_cluster_change,
             on_settings=world.on_settings,
             is_full=self.activity.is_full,
             is_stalled=self.activity.is_stalled,
         )
+        self.lease = OwnLease(site=self.site, membership=self.membership, version=version, settings=replication)
         self.peers, self.remote = world.make_peers(self.membership)
         self.replicas = Replicas(
             site=self.site,
@@ -356,11 +356,13 @@ class NodeEngine:
             orders=self.moves,
             families=Families(catalog=world.catalog),
         )
-        places = InitialPlacements(
-            site=self.site, membership=self.membership, orders=self.moves, records=self.mover.records
-        )
         self.writes = ApiWrites(
-            writer=self.writer, shared=self.shared, places=places, settings=repositories or RepositorySettings()
+            writer=self.writer,
+            shared=self.shared,
+            places=InitialPlacements(
+                site=self.site, membership=self.membership, orders=self.moves, records=self.mover.records
+            ),
+            settings=repositories or RepositorySettings(),
         )
         self.configs = RepositoryConfigs(catalog=world.catalog, records=self.records)
         self.imports = ApiImports(writes=self.writes, supervisor=self.supervisor)
@@ -487,7 +489,7 @@ class NodeEngine:
         Says that this node is ready when each replica that was behind has had its turn, or after `catch_up_ms`.
         """
         self.replicas.start()
-        await self.membership.announce(is_looking=not self.first_use.is_over)
+        await self.lease.announce(is_looking=not self.first_use.is_over)
         self.age.start()
         self.repairs.start()
         self.sweeper.start()
@@ -508,6 +510,7 @@ class NodeEngine:
             looks = LooksForMoves(
                 site=self.site,
                 membership=self.membership,
+                lease=self.lease,
                 records=self.records,
                 residents=self.mover.records,
                 store=self.world.disk.store,
@@ -522,14 +525,14 @@ class NodeEngine:
 
     async def _look_at_the_others(self) -> None:
         await self.first_use.look_at_all(self.sweeper.until_swept)
-        await self.membership.note_looked()
+        await self.lease.note_looked()
 
     async def drain(self, limit_ms: int | None = None) -> None:
         """Take no new work, and wait for the rounds and pushes that run, for at most `limit_ms`; None: `limits.drain_ms`."""
         limit_ms = self._limits.drain_ms if limit_ms is None else limit_ms
         self.activity.note_stopping()
         self.feed.close()
-        await self.membership.retire()
+        await self.lease.retire()
         await self.mover.retire()
         try:
             async with asyncio.timeout(limit_ms / 1000):

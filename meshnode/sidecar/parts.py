@@ -21,7 +21,6 @@ from meshnode.auth.identity import Identity
 from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.responses import ResponseSigner
 from meshnode.base.errors import InvalidRequest
-from meshnode.build_info import join_version
 from meshnode.config import Config
 from meshnode.core.applications import Application
 from meshnode.core.nodes import Node
@@ -137,8 +136,6 @@ class SidecarParts:
         self.audit = AuditTrail(catalog=catalog, clock=self.clock, supervisor=self.supervisor)
         self.membership = ClusterMembership(
             site=self.site,
-            version=join_version(__version__, commit),
-            settings=config.replication,
             on_keys=self._on_keys,
             on_change=lambda: None,
         )

@@ -19,7 +19,7 @@ async def is_listed(cluster: MemoryCluster) -> bool:
 def test_a_node_that_stops_stays_off_the_list_however_long_its_last_work_takes() -> None:
     async def story(cluster: MemoryCluster) -> None:
         assert await is_listed(cluster)
-        await cluster.engine("n1").membership.retire()
+        await cluster.engine("n1").lease.retire()
         for _ in range(10):
             assert not await is_listed(cluster)
             await cluster.clock.sleep(SETTINGS.lease_ms // 3)

@@ -1,4 +1,4 @@
-"""The cluster as this node sees it: caches that follow the catalog, and this node's own liveness lease.
+"""The cluster as this node sees it: caches that follow the catalog.
 
 Caches are advice. Whoever writes reads the partition again together with the record and names both revisions.
 """
@@ -20,17 +20,14 @@ from meshnode.base.errors import (
     InvalidRequest,
     MeshError,
     NotFound,
-    OutcomeUnknown,
 )
 from meshnode.base.ids import NodeId, PartitionId
-from meshnode.config import ReplicationSettings
 from meshnode.core import keys
 from meshnode.core.applications import Application, decode_application
 from meshnode.core.avoided import AvoidOrder, decode_avoid_order
 from meshnode.core.cluster import ClusterSettings, decode_settings
 from meshnode.core.control import MoveControl, decode_control
-from meshnode.core.formats import LEVEL_NEWEST
-from meshnode.core.nodes import Node, NodeState, OnlineNode, decode_node, decode_online, encode_node, encode_online
+from meshnode.core.nodes import Node, NodeState, OnlineNode, decode_node, decode_online, encode_node
 from meshnode.core.partition import Partition, decode_partition
 from meshnode.core.quorum import has_quorum
 from meshnode.engine.ground.ranges import read_all
@@ -65,8 +62,6 @@ class ClusterMembership:
         self,
         *,
         site: Site,
-        version: str,
-        settings: ReplicationSettings,
         on_keys: Callable[[Sequence[Node], Sequence[Application]], None],
         on_change: Callable[[], None],
         on_settings: Callable[[bytes | None], None] = lambda _: None,
@@ -77,10 +72,8 @@ class ClusterMembership:
         self.own = site.own
         self.version = 0
         """Grows with every change seen: whoever finds it unchanged need not look again."""
-        self._version = version
         self._catalog = site.catalog
         self._clock = site.clock
-        self._settings = settings
         self._supervisor = site.supervisor
         self._on_keys = on_keys
         self._on_change = on_change
@@ -99,12 +92,7 @@ class ClusterMembership:
         self._control = MoveControl()
         self._avoided: dict[NodeId, AvoidOrder] = {}
         self._suspects: dict[NodeId, int] = {}
-        self._lease = 0
         self._heard_ms = site.clock.monotonic_ms()
-        self._is_retired = False
-        self._is_looking = False
-        self._looked_at: frozenset[PartitionId] = frozenset()
-        self._started_at_ms = site.clock.wall_ms()
         self._applications: list[Application] = []
         self._readings = 0
         """Readings that were begun."""
@@ -178,6 +166,10 @@ class ClusterMembership:
     async def refresh_keys(self) -> None:
         """Read who is known, again and now. Raises CatalogUnavailable."""
         await self._read((keys.NODES, keys.APPLICATIONS))
+
+    async def refresh_online(self) -> None:
+        """Read whose lease is alive, again and now. Raises CatalogUnavailable."""
+        await self._read((keys.ONLINE,))
 
     async def hear_of(self, partition: PartitionId) -> None:
         """Have a partition among those known here. Raises CatalogUnavailable."""
@@ -322,90 +314,6 @@ class ClusterMembership:
         self._supervisor.keep("membership-refresh", self._refresh_forever)
         for prefix in FOLLOWED:
             self._supervisor.keep(f"membership-watch-{prefix}", partial(self._watch_forever, prefix))
-
-    async def announce(self, *, is_looking: bool = False) -> None:
-        """Tell the cluster that this node serves, and keep telling it; a catalog that does not answer just now is
-        told as soon as it does. `is_looking`: not all of its replicas were looked at.
-        """
-        self._is_looking = is_looking
-        try:
-            await self._take_lease()
-        except (CatalogUnavailable, OutcomeUnknown, NotFound) as error:
-            log.warning("not_announced_yet", extra={"error": str(error)})
-        self._supervisor.keep("membership-lease", self._keep_lease_forever)
-
-    async def note_looked(self) -> None:
-        """Tell the cluster that this node has looked at all of its replicas."""
-        if self._is_looking:
-            self._is_looking, self._looked_at = False, frozenset()
-            await self._tell_of_looks()
-
-    async def note_looked_at(self, partitions: Collection[PartitionId]) -> None:
-        """Tell the cluster in which partitions it has so far."""
-        if self._is_looking:
-            self._looked_at = frozenset(partitions)
-            await self._tell_of_looks()
-
-    async def _tell_of_looks(self) -> None:
-        with suppress(CatalogUnavailable, OutcomeUnknown, NotFound):  # who keeps the lease tells it later
-            await self._tell(self._lease)
-
-    async def retire(self) -> None:
-        """Take this node off the list of those online, at once and for good."""
-        self._is_retired = True
-        lease, self._lease = self._lease, 0
-        if lease:
-            try:
-                await self._catalog.close_lease(lease)
-            except MeshError as error:
-                log.warning("lease_not_closed", extra={"error": str(error)})
-
-    async def _take_lease(self) -> None:
-        lease = await self._catalog.open_lease(self._settings.lease_ms)
-        await self._tell(lease)
-        self._lease = lease
-        if self._is_retired:  # meanwhile
-            return await self.retire()
-        return await self._read((keys.ONLINE,))
-
-    def _own_entry(self) -> OnlineNode:
-        return OnlineNode(
-            node=self.own,
-            version=self._version,
-            started_at_ms=self._started_at_ms,
-            format_level=LEVEL_NEWEST,
-            is_looking=self._is_looking,
-            looked_at=self._looked_at,
-            is_full=self._is_full(),
-            is_stalled=self._is_stalled(),
-        )
-
-    async def _tell(self, lease: int) -> None:
-        if lease:
-            await self._catalog.transact([], [Put(keys.online_key(self.own), encode_online(self._own_entry()), lease)])
-
-    async def _keep_lease_forever(self) -> None:
-        while not self._is_retired:
-            await self._clock.sleep(self._settings.lease_ms // 3)
-            try:
-                is_announced = await self._is_announced()
-                if self._is_retired:
-                    return
-                if not is_announced:
-                    log.warning("lease_lost", extra={"node": self.own})
-                    self._lease = 0
-                    await self._take_lease()
-                elif self._own_entry() != self._online[self.own]:
-                    await self._tell(self._lease)
-            except (CatalogUnavailable, OutcomeUnknown, NotFound) as error:
-                log.warning("lease_not_kept", extra={"error": str(error)})
-
-    async def _is_announced(self) -> bool:
-        """Keep the lease; whether the cluster is told by it that this node is up.
-
-        An earlier announcement whose outcome was unknown may land late, and take the entry along when its own lease ends.
-        """
-        return self._lease != 0 and await self._catalog.keep_lease(self._lease) and self.own in self._online
 
     async def _refresh_forever(self) -> None:
         """Read what a watch has hinted at, and from time to time everything: a hint may be late or lost.

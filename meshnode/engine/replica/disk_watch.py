@@ -3,7 +3,7 @@
     a small write each second --> answered within a lease, and well --> the disk works
                               +-> else: it is stalled, until one is
 
-The lease tells the others (`engine/ground/membership.py`), who then lead and vote without it, where they are enough.
+The lease tells the others (`engine/ground/own_lease.py`), who then lead and vote without it, where they are enough.
 Looks are counted, not time: a node that stood still itself does not blame its disk.
 """
 

@@ -19,6 +19,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.moves import is_counted_on_soon
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.membership import ClusterMembership
+from meshnode.engine.ground.own_lease import OwnLease
 from meshnode.engine.ground.partition_records import PartitionRecords
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
@@ -39,6 +40,7 @@ class LooksForMoves:
 
     site: Site
     membership: ClusterMembership
+    lease: OwnLease
     records: Records
     residents: PartitionRecords
     store: ReplicaStore
@@ -81,7 +83,7 @@ class LooksForMoves:
             if all([await self._is_looked_at(key) for key in sorted(known, key=lambda key: key.repository)]):
                 self._looked.add(number)
                 self._again_ms.pop(number, None)
-                await self.membership.note_looked_at(self._looked)
+                await self.lease.note_looked_at(self._looked)
             else:
                 self._again_ms[number] = self.site.clock.monotonic_ms() + RETRY_MS
 

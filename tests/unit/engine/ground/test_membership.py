@@ -6,7 +6,6 @@ import asyncio
 
 from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import CatalogCall, MemoryCatalog, Moment
-from meshnode.config import ReplicationSettings
 from meshnode.core import keys
 from meshnode.core.cluster import ClusterSettings, encode_settings
 from meshnode.core.control import MoveControl, encode_control
@@ -32,8 +31,6 @@ def test_a_reading_that_began_earlier_and_ends_later_brings_nothing_old_back() -
         await catalog.transact([], [Put(keys.CLUSTER, encode_settings(settings))])
         membership = ClusterMembership(
             site=a_site(N1, catalog=catalog, clock=clock),
-            version="0",
-            settings=ReplicationSettings(),
             on_keys=lambda *_: None,
             on_change=lambda: None,
         )

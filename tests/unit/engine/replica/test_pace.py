@@ -160,6 +160,7 @@ def test_looks_that_a_move_waits_for_give_way_when_its_fills_would(has_users, pe
         looks = LooksForMoves(
             site=scene.site,
             membership=scene.membership,
+            lease=None,
             records=scene.records,
             residents=None,
             store=None,
