@@ -39,6 +39,9 @@ RENEWAL_S: Final = 1.0
 """Time between two looks for a renewed certificate while a member does not answer."""
 ATTEMPT_SHARE_MIN: Final = 0.5
 """A change is not sent with less than this part of its time left: it would only end in doubt."""
+SHORT_ATTEMPTS: Final = 2
+"""Attempts of a question that are given up for another member. After them it is not a member that hangs, but etcd or the way
+that is slow: the next has all the time that is left."""
 ANSWER_BYTES_MAX: Final = 64 << 20
 
 _OPTIONS: Final = (
@@ -97,6 +100,8 @@ class EtcdMembers:
         self._looked_s = 0.0
         # Nodes share one list of endpoints; each begins with another one.
         shuffle(self._members)
+        self._answer_s = 0.0
+        """How long the last answer to a question took."""
         self._token = ""
         self._login = asyncio.Lock()
         self._is_closed = False
@@ -109,8 +114,7 @@ class EtcdMembers:
             InvalidRequest, Unauthenticated, Forbidden, NotFound: etcd refused it.
         """
         deadline_s = _now_s() + self._settings.deadline_ms / 1_000
-        attempt_s = self._settings.deadline_ms / 4_000
-        return await self._call(method, request, deadline_s, attempt_s, is_repeatable=True)
+        return await self._call(method, request, deadline_s, is_repeatable=True)
 
     async def change(self, method: Method[Answer], request: Message) -> Answer:
         """Call with a request that must be applied at most once. The answer is waited for half the deadline.
@@ -123,8 +127,7 @@ class EtcdMembers:
             InvalidRequest, Unauthenticated, Forbidden, NotFound: etcd refused it; not applied.
         """
         deadline_s = _now_s() + self._settings.deadline_ms / 1_000
-        attempt_s = self._settings.deadline_ms / 2_000
-        return await self._call(method, request, deadline_s, attempt_s, is_repeatable=False)
+        return await self._call(method, request, deadline_s, is_repeatable=False)
 
     async def pick(self, deadline_s: float) -> Member:
         """A connected member, one under suspicion only if there is no other.
@@ -189,27 +192,32 @@ class EtcdMembers:
                 member.unary.clear()
                 await old.close(None)
 
+    def _patience_s(self, unanswered: int) -> float:
+        """How long a question waits for one member: a quarter of the deadline, or up to half while answers take long."""
+        whole_s = self._settings.deadline_ms / 1_000
+        return whole_s if unanswered >= SHORT_ATTEMPTS else min(max(whole_s / 4, 2 * self._answer_s), whole_s / 2)
+
     async def _call(
-        self,
-        method: Method[Answer],
-        request: Message,
-        deadline_s: float,
-        attempt_s: float,
-        *,
-        is_repeatable: bool,
+        self, method: Method[Answer], request: Message, deadline_s: float, *, is_repeatable: bool
     ) -> Answer:
         """Attempt until answered, refused, possibly applied, or out of time."""
-        attempt = 0
+        attempt = unanswered = 0
         while True:
             metadata = await self.metadata(deadline_s)
             member = await self.pick(deadline_s)
-            timeout_s = min(attempt_s, deadline_s - _now_s())
+            attempt_s = self._patience_s(unanswered) if is_repeatable else self._settings.deadline_ms / 2_000
+            sent_s = _now_s()
+            timeout_s = min(attempt_s, deadline_s - sent_s)
             if timeout_s < attempt_s * ATTEMPT_SHARE_MIN and not is_repeatable:
                 raise CatalogUnavailable("no etcd member was ready in time", endpoint=member.endpoint)
             try:
-                return await self._attempt(member, method, request, metadata, max(timeout_s, 0.001))
+                answer = await self._attempt(member, method, request, metadata, max(timeout_s, 0.001))
             except grpc.aio.AioRpcError as error:
                 code, details, cause = error.code(), error.details() or "", error
+            else:
+                self._answer_s = _now_s() - sent_s if is_repeatable else self._answer_s
+                return answer
+            unanswered += code is grpc.StatusCode.DEADLINE_EXCEEDED
             verdict = judge(code, details)
             if verdict is Verdict.REFUSED and (refused := refusal(code, details)) is not None:
                 raise refused from cause
@@ -262,10 +270,10 @@ class EtcdMembers:
             if _now_s() >= deadline_s:
                 raise CatalogUnavailable("etcd does not authenticate", endpoints=",".join(self._settings.endpoints))
             request = pb.AuthenticateRequest(name=self._settings.username, password=self._settings.password)
-            attempt = 0
+            attempt = unanswered = 0
             while True:
                 member = await self.pick(deadline_s)
-                timeout_s = min(self._settings.deadline_ms / 4_000, deadline_s - _now_s())
+                timeout_s = min(self._patience_s(unanswered), deadline_s - _now_s())
                 try:
                     answer = await self._attempt(member, _AUTHENTICATE, request, (_HAS_LEADER,), max(timeout_s, 0.001))
                 except grpc.aio.AioRpcError as error:
@@ -276,6 +284,7 @@ class EtcdMembers:
                     if (refused := refusal(error.code(), details)) is not None:
                         raise refused from error
                     self.suspect(member)
+                    unanswered += error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
                     pause_s = PAUSE_S[min(attempt, len(PAUSE_S) - 1)]
                     attempt += 1
                     if _now_s() + pause_s >= deadline_s:

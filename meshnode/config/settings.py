@@ -62,7 +62,7 @@ class CatalogSettings:
     prefix: str = "/meshnode/"
     """etcd: put before every key, so that several clusters can share one etcd."""
     deadline_ms: int = 2_000
-    """One catalog request's time; three times the 0.63 s a leader change takes (measured)."""
+    """One catalog request's time; three times the 0.63 s a leader change takes (measured). An answer of etcd may take half of it."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import asdict
 from datetime import timedelta
 from itertools import count
@@ -16,7 +16,7 @@ import pytest
 
 from meshnode.auth.tls import server_credentials
 from meshnode.base.errors import CatalogUnavailable, Forbidden, OutcomeUnknown
-from meshnode.catalog import etcd_watch
+from meshnode.catalog import etcd_members, etcd_watch
 from meshnode.catalog.etcd import EtcdCatalog
 from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
 from meshnode.catalog.etcd_watch import BATCH_REVISIONS, FLOOD_EVENTS
@@ -160,6 +160,53 @@ async def test_a_read_goes_on_to_other_members_until_one_answers() -> None:
             await both_connected(catalog)
             assert await catalog.get(["a"]) == [None]
         assert (len(first.requests), len(second.requests)) == (1, 1)
+
+
+class SlowWay:
+    """Answers take `delay_s` by a clock that only they move."""
+
+    def __init__(self, monkeypatch, delay_s: float) -> None:
+        self.delay_s = delay_s
+        self.now_s = 0.0
+        self.waited_s: list[float] = []
+        monkeypatch.setattr(etcd_members, "_now_s", lambda: self.now_s)
+
+    def late(self, step):
+        async def serve(context):
+            self.waited_s.append(min(round(context.time_remaining(), -1), self.delay_s))
+            self.now_s += self.waited_s[-1]
+            if self.waited_s[-1] < self.delay_s:
+                await context.abort(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
+            return await step(context)
+
+        return serve
+
+
+@pytest.mark.parametrize("members", [1, 3])
+async def test_an_etcd_that_is_slow_is_waited_for_and_soon_asked_only_once(members, monkeypatch) -> None:
+    way = SlowWay(monkeypatch, delay_s=400)
+    async with AsyncExitStack() as stack:
+        fakes = [await stack.enter_async_context(FakeEtcd({TXN: [way.late(READ)]})) for _ in range(members)]
+        catalog = await stack.enter_async_context(connected(*fakes, deadline_ms=1_200_000))
+        await both_connected(catalog)
+        for _ in range(3):
+            assert await catalog.get(["a"]) == [None]
+        assert way.waited_s == [300, 300, 400, 400, 400]
+        way.delay_s = 1
+        await catalog.get(["a"])
+        way.delay_s, way.waited_s = 10_000, []
+        with pytest.raises(CatalogUnavailable):
+            await catalog.get(["a"])
+        assert way.waited_s == [300, 300, 600], (
+            "once answers are quick again, a member that hangs is left as soon as before"
+        )
+
+
+async def test_so_is_one_that_takes_long_to_check_the_password(password: Path, monkeypatch) -> None:
+    way = SlowWay(monkeypatch, delay_s=400)
+    scripts = {AUTHENTICATE: [way.late(answer(pb.AuthenticateResponse(token="t1")))], TXN: [READ]}
+    async with FakeEtcd(scripts) as member, connected(member, password=password, deadline_ms=1_200_000) as catalog:
+        assert await catalog.get(["a"]) == [None]
 
 
 async def test_every_request_asks_for_a_member_with_a_leader() -> None:
