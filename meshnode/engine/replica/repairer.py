@@ -36,7 +36,6 @@ from meshnode.core.record import (
     RepositoryState,
     consistent_nodes,
     encode_record,
-    is_on_line,
     record_excluding,
     record_rejoined,
 )
@@ -260,12 +259,12 @@ class Repairer:
         return False
 
     async def _overtaken(self, key: ReplicaKey, seen: Record) -> bool:
-        """Whether the replica is merely ahead of the record that was read: a commit came in between."""
+        """Whether the replica is ahead of the record that was read because commits came in between, however many."""
         state = await self._replicas.disk.store.load(key)
         if state is None or state.generation <= seen.generation:
             return False
         now = await self._records.find_by_id(key.repository)
-        return now is not None and is_on_line(now, state.generation, state.round_id)
+        return now is not None and now.generation >= state.generation
 
     async def _fetch(
         self,
