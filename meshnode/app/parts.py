@@ -23,6 +23,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import PartitionId, RepositoryId
 from meshnode.build_info import join_version
 from meshnode.catalog.metered import MeteredCatalog
+from meshnode.catalog.open import ETCD
 from meshnode.config.live import LiveSettings
 from meshnode.core.applications import Application
 from meshnode.core.formats import REDO_LOG
@@ -145,6 +146,7 @@ class NodeParts:
                 remotes=self.remotes,
                 disk_space=disk_space_of(config.node.data),
                 disk_beat=Pulse(config.node.data).beat,
+                is_catalog_remote=config.catalog.url.startswith(ETCD),
                 positions=self._positions,
                 note_read_replicas=self._note_read_replicas,
                 note_families=self._note_families,

@@ -150,6 +150,8 @@ class World:
     """None: what the disk holds is not known."""
     disk_beat: Beat | None = None
     """None: a disk that hangs is not noticed."""
+    is_catalog_remote: bool = False
+    """Whether a network lies between nodes and catalog, so that some may be further from it than others."""
     note_read_replicas: Callable[[frozenset[PartitionId]], Awaitable[None]] = _keep_no_note
     """Writes down, for a rebuild of the catalog, which partitions this node has read replicas of."""
     note_families: Callable[[Mapping[RepositoryId, PartitionId]], Awaitable[None]] = _keep_no_note
@@ -489,6 +491,9 @@ class NodeEngine:
         Says that this node is ready when each replica that was behind has had its turn, or after `catch_up_ms`.
         """
         self.replicas.start()
+        if self.world.is_catalog_remote:
+            self.lease.distance.start()
+            self.activity.check_with(lambda: ((), self.lease.distance.warnings()))
         await self.lease.announce(is_looking=not self.first_use.is_over)
         self.age.start()
         self.repairs.start()

@@ -9,6 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from meshnode.catalog.open import open_catalog
+from meshnode.config import CatalogSettings
+from meshnode.core.keys import ONLINE
+from meshnode.core.nodes import decode_online
 from tests.contract.etcd_cluster import EtcdCluster
 from tests.e2e.cluster import Cluster, git, list_refs, running_cluster
 from tests.e2e.waiting import wait_until
@@ -53,6 +57,17 @@ def test_a_push_is_read_back_from_every_node(clustered: Cluster, name: str, sour
     git("push", "--quiet", "--mirror", clustered.url(1, name), cwd=source)
     for node in clustered.numbers:
         assert list_refs(clustered.url(node, name)) == list_refs(source)
+
+
+def test_every_node_tells_how_long_etcd_takes_to_answer_it(clustered: Cluster, etcd: EtcdCluster) -> None:
+    async def told() -> list[bool]:
+        catalog = await open_catalog(CatalogSettings(url=etcd.url))
+        try:
+            return [decode_online(entry.value).catalog_ms is not None for entry in await catalog.range(ONLINE)]
+        finally:
+            await catalog.close()
+
+    wait_until(lambda: asyncio.run(told()) == [True] * len(clustered.numbers), deadline_s=20, what="all leases tell")
 
 
 def test_pushes_go_on_when_the_leader_of_etcd_is_killed(

@@ -64,7 +64,10 @@ _VALUES: tuple[st.SearchStrategy[Any], ...] = (
         Node, node=NODES, grpc_url=WORDS, http_url=WORDS, zone=WORDS, weight=st.integers(0, 1 << 20),
         state=st.sampled_from(NodeState), public_keys=st.lists(WORDS, max_size=2).map(tuple),
     ),
-    st.builds(OnlineNode, node=NODES, version=WORDS, started_at_ms=st.integers(0, 1 << 45), format_level=st.integers(1, 9)),
+    st.builds(
+        OnlineNode, node=NODES, version=WORDS, started_at_ms=st.integers(0, 1 << 45), format_level=st.integers(1, 9),
+        catalog_ms=st.none() | _COUNTS,
+    ),
     st.builds(
         Application, application=WORDS, role=st.sampled_from(Role),
         public_keys=st.lists(WORDS, max_size=2).map(tuple),

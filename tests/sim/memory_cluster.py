@@ -125,6 +125,8 @@ class MemoryCluster:
         self.hooks: dict[NodeId, FaultHook] = {}
         self.beats: dict[NodeId, Beat] = {}
         """What tells whether a disk takes writes, for nodes that start from now on."""
+        self.times_catalog: set[NodeId] = set()
+        """Nodes that measure their way to the catalog from their next start on."""
         self.remotes: Remotes | None = None
         """Git servers elsewhere, for nodes that start from now on."""
         self.first_release: set[NodeId] = set()
@@ -201,6 +203,7 @@ class MemoryCluster:
                 on_settings=self.settings.setdefault(own, []).append,
                 remotes=self.remotes,
                 disk_beat=self.beats.get(own),
+                is_catalog_remote=own in self.times_catalog,
                 on_refused=lambda reason: self.refused.update({own: reason}),
             ),
             replication=SETTINGS,

@@ -12,6 +12,7 @@ from meshnode.config import ReplicationSettings
 from meshnode.core import keys
 from meshnode.core.formats import LEVEL_NEWEST
 from meshnode.core.nodes import OnlineNode, encode_online
+from meshnode.engine.ground.catalog_distance import CatalogDistance
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.site import Site
 from meshnode.ports import Put
@@ -32,6 +33,7 @@ class OwnLease:
         self._membership = membership
         self._version = version
         self._settings = settings
+        self.distance = CatalogDistance(site, membership)
         self._lease = 0
         self._is_retired = False
         self._is_looking = False
@@ -53,15 +55,15 @@ class OwnLease:
         """Tell the cluster that this node has looked at all of its replicas."""
         if self._is_looking:
             self._is_looking, self._looked_at = False, frozenset()
-            await self._tell_of_looks()
+            await self._try_to_tell()
 
     async def note_looked_at(self, partitions: Collection[PartitionId]) -> None:
         """Tell the cluster in which partitions it has so far."""
         if self._is_looking:
             self._looked_at = frozenset(partitions)
-            await self._tell_of_looks()
+            await self._try_to_tell()
 
-    async def _tell_of_looks(self) -> None:
+    async def _try_to_tell(self) -> None:
         with suppress(CatalogUnavailable, OutcomeUnknown, NotFound):  # who keeps the lease tells it later
             await self._tell(self._lease)
 
@@ -93,6 +95,7 @@ class OwnLease:
             looked_at=self._looked_at,
             is_full=self._membership.is_full(self._own),
             is_stalled=self._membership.is_stalled(self._own),
+            catalog_ms=self.distance.ms,
         )
 
     async def _tell(self, lease: int) -> None:
@@ -110,10 +113,17 @@ class OwnLease:
                     log.warning("lease_lost", extra={"node": self._own})
                     self._lease = 0
                     await self._take_lease()
-                elif self._own_entry() != self._membership.online()[self._own]:
+                elif self._has_news():
                     await self._tell(self._lease)
             except (CatalogUnavailable, OutcomeUnknown, NotFound) as error:
                 log.warning("lease_not_kept", extra={"error": str(error)})
+                if self._has_news():  # where only the answers are late, the lease lives on, and this arrives too
+                    await self._try_to_tell()
+
+    def _has_news(self) -> bool:
+        """Whether the cluster has another entry of this node than it should, as far as is known here."""
+        told = self._membership.online().get(self._own)
+        return told is not None and encode_online(told) != encode_online(self._own_entry())
 
     async def _is_announced(self) -> bool:
         """Keep the lease; whether the cluster is told by it that this node is up.
