@@ -48,9 +48,9 @@ class BackupProcess:
                 output = b""
                 while chunk := await process.read():
                     output += chunk
-                returncode = await process.wait()
+                returncode = await process.wait_for_exit()
             except BrokenPipeError:
-                output, returncode = b"", await process.wait()
+                output, returncode = b"", await process.wait_for_exit()
             if returncode != 0 or not output:
                 last = (process.stderr_tail.strip().splitlines() or ["no reason given"])[-1]
                 raise MeshError("the process that makes backups died", returncode=returncode, detail=last[:300])

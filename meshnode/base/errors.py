@@ -132,6 +132,12 @@ class Draining(MeshError):
     code = "UNAVAILABLE"
 
 
+class Hindered(MeshError):
+    """The node's machine kept git from its work, as for want of memory. Ask another node: nothing is damaged."""
+
+    code = "UNAVAILABLE"
+
+
 class OutcomeUnknown(MeshError):
     """Whether the write took effect is not known yet. Ask for the round's outcome."""
 

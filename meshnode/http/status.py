@@ -45,6 +45,7 @@ _STATUS: Final[Mapping[type[MeshError], int]] = {
     errors.RemoteUnavailable: 503,
     errors.RemoteRefused: 403,
     errors.Draining: 503,
+    errors.Hindered: 503,
     errors.OutcomeUnknown: 504,
     errors.DeadlineExceeded: 504,
     errors.Overloaded: 429,

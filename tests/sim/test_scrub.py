@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from meshnode.base.errors import CatalogUnavailable, Overloaded, PeerUnavailable, ReplicaBehind
+from meshnode.base.errors import CatalogUnavailable, Hindered, Overloaded, PeerUnavailable, ReplicaBehind
 from meshnode.base.ids import NodeId, ObjectId, RefValue, RepositoryId, RepositoryName
 from meshnode.catalog.memory import CatalogCall
 from meshnode.config import ScrubSettings
@@ -456,6 +456,24 @@ def test_the_background_pauses_for_as_long_as_the_rate_wants() -> None:
         await slow._scrub_quietly(key, is_deep=False)
         await slow._scrub_quietly(ReplicaKey(key.home, RepositoryId("e" * 32)), is_deep=True)  # deleted meanwhile
         assert cluster.clock.monotonic_ms() - began_ms < 100
+
+    play(story)
+
+
+def test_a_look_whose_git_is_killed_says_so_and_the_replica_stays() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        reader = cluster.engine("n2").replicas.disk.reader
+        inspect = reader.inspect
+
+        async def killed(key: ReplicaKey, *, is_deep: bool) -> Any:
+            if is_deep:
+                raise Hindered("git was killed")
+            return await inspect(key, is_deep=False)
+
+        reader.inspect = killed
+        report = await scrub(cluster, "n2")
+        assert (report.verdict, list(report.findings)) == (Verdict.UNFINISHED, ["git was killed"])
+        assert not (await cluster.record(NAME)).inconsistent
 
     play(story)
 

@@ -21,7 +21,7 @@ from dataclasses import field
 from types import TracebackType
 from typing import Final
 
-from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, Overloaded, PeerUnavailable
+from meshnode.base.errors import CatalogUnavailable, Corrupt, Hindered, MeshError, Overloaded, PeerUnavailable
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ReadSettings
@@ -44,7 +44,7 @@ SLOW_TIMES: Final = 8
 USUAL_OF: Final = 32
 UNKNOWN_MS: Final = 1_000
 """What is taken for usual before the first answer."""
-OWN_FAULTS: Final = (PeerUnavailable, Overloaded, CatalogUnavailable, Corrupt)
+OWN_FAULTS: Final = (PeerUnavailable, Overloaded, CatalogUnavailable, Corrupt, Hindered)
 """Errors that say something of the node that was asked, and not of what it was asked for."""
 
 

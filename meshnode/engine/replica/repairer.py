@@ -19,6 +19,7 @@ from meshnode.base.errors import (
     CatalogUnavailable,
     Corrupt,
     DeadlineExceeded,
+    Hindered,
     InvariantViolated,
     MeshError,
     NotFound,
@@ -283,7 +284,7 @@ class Repairer:
         for source in sources:
             try:
                 await run(key, source, state, partial(self._show, key, source))
-            except (PeerUnavailable, ReplicaBehind, RepositoryNotFound, NotFound, Corrupt) as failure:
+            except (PeerUnavailable, ReplicaBehind, RepositoryNotFound, NotFound, Corrupt, Hindered) as failure:
                 log.info("repair_source_failed", extra={"peer": source, "error": str(failure)})
                 if isinstance(failure, PeerUnavailable):
                     self._membership.suspect(source)

@@ -19,6 +19,7 @@ from meshnode.base.errors import (
     CatalogUnavailable,
     Corrupt,
     DeadlineExceeded,
+    Hindered,
     MeshError,
     Overloaded,
     RepositoryNotFound,
@@ -249,6 +250,8 @@ class Scrubber:
                     return _Look(finding=Finding(Verdict.UNFINISHED, PARENTS_FAULT), generation=look.generation)
         except Corrupt as damage:
             look.finding = Finding(Verdict.DAMAGED, str(damage))
+        except Hindered as error:
+            look.finding = Finding(Verdict.UNFINISHED, error.message)
         except (DeadlineExceeded, Overloaded) as error:
             look.finding = _unapplied(error)
         except CatalogUnavailable:

@@ -25,6 +25,7 @@ from meshnode.base.errors import (
     Corrupt,
     Draining,
     Fenced,
+    Hindered,
     MeshError,
     OutcomeUnknown,
     PeerUnavailable,
@@ -45,9 +46,9 @@ ATTEMPTS_MAX: Final = 3
 OVERTAKEN_MAX: Final = 8
 """Attempts whose round lost against another, which are counted apart: nobody failed. Under overload two nodes may lead for seconds."""
 
-AGAIN: Final = (OutcomeUnknown, ReplicaBehind, Fenced, QuorumLost, ReadOnly, CatalogUnavailable)
+AGAIN: Final = (OutcomeUnknown, ReplicaBehind, Fenced, QuorumLost, ReadOnly, CatalogUnavailable, Hindered)
 """How an attempt ends after which another one may well succeed."""
-ELSEWHERE: Final = (ReplicaBehind, PeerUnavailable, Draining, Corrupt)
+ELSEWHERE: Final = (ReplicaBehind, PeerUnavailable, Draining, Corrupt, Hindered)
 """Errors of one candidate after which another may well answer."""
 _TOO_FEW: Final = (QuorumLost, ReadOnly)
 PAUSE_MS: Final = 500

@@ -157,7 +157,7 @@ class MergeProcesses:
 
     async def _clean_up_after(self, merger: _Merger, path: Path) -> None:
         with contextlib.suppress(DeadlineExceeded):
-            await merger.process.wait()
+            await merger.process.wait_for_exit()
         if merger.expiry is not None:  # else whoever asks it closes its pipes, when the last of the answer is read
             merger.expiry.cancel()
             self._retire(merger)

@@ -54,7 +54,7 @@ _IS_LEAKING: Final = sys.version_info < (3, 11, 4)
 
 @dataclass(frozen=True, slots=True)
 class Completed:
-    """A process that ended by itself; `returncode` is negative for a signal, `stderr` the last 64 KiB."""
+    """A process that ended by itself; `returncode` is negative for a crash, `stderr` the last 64 KiB."""
 
     returncode: int
     stdout: bytes
@@ -121,6 +121,7 @@ class GitCommands:
             DeadlineExceeded: not finished within `deadline_ms`; the process group is killed.
             Overloaded: too many wait already, the machine is out of processes, or more output than
                 `stdout_bytes_max`.
+            Hindered: it was killed from outside, or the machine had too little for it.
         """
         process = await self._spawn(
             self._runs,

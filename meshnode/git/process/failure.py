@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
+import signal
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
+from meshnode.base.errors import Corrupt, Hindered, InvalidRequest, MeshError
 
 COMPLAINT_CHARS_MAX: Final = 500
 """How much of git's last output travels with an error."""
@@ -17,6 +18,25 @@ _DAMAGE = re.compile(
 """Words of git's last message that tell of the repository; all its other ones tell of the request."""
 _UNREAD = re.compile(r"(?:could not|cannot|unable to) read (?:blob |tree )?['(]?[0-9a-f]{40}", re.IGNORECASE)
 """What git says of an object that it was led to and does not find."""
+_ENDED: Final = (signal.SIGKILL, signal.SIGTERM)
+"""What a kernel without memory sends, and a service manager. A crash may come of damage: a bad sector ends git by SIGBUS."""
+_CHILD_ENDED = re.compile(rf"^error: \S+ died of signal ({signal.SIGKILL:d}|{signal.SIGTERM:d})$", re.MULTILINE)
+_LACK = re.compile(
+    r"^(?:fatal|error): (?:unable to|cannot|could not|mmap failed).*: "
+    r"(Cannot allocate memory|Resource temporarily unavailable|Too many open files(?: in system)?)$",
+    re.MULTILINE,
+)
+
+
+def hindrance_of(command: str, returncode: int, stderr: str) -> Hindered | None:
+    """The error for a git that failed because of the machine; None where it was the request, or the repository."""
+    child = _CHILD_ENDED.search(stderr)
+    if child or -returncode in _ENDED:
+        number = int(child[1]) if child else -returncode
+        return Hindered("git was killed, as when a node runs out of memory; try again", command=command, signal=number)
+    if lack := _LACK.search(stderr):
+        return Hindered("git met a limit of the node's machine; try again", command=command, cause=lack[1])
+    return None
 
 
 def has_unread(stderr: str) -> bool:

@@ -24,6 +24,7 @@ from types import TracebackType
 from typing import IO, Final, Self
 
 from meshnode.base.errors import DeadlineExceeded
+from meshnode.git.process.failure import hindrance_of
 from meshnode.linux import pidfd_open
 from meshnode.telemetry.access import notes_here
 
@@ -82,6 +83,7 @@ class GitProcess:
         self._started_s = self._loop.time()
         self._notes = notes_here()
         self._is_expired = False
+        self._is_ended_here = False
         self._stderr = bytearray()
         self._line = bytearray()
         self._feed = memoryview(b"")
@@ -210,13 +212,21 @@ class GitProcess:
         return data
 
     async def wait(self) -> int:
-        """Wait for the exit; the exit code, negative for a signal.
+        """Wait for git's verdict: the exit code, negative where it crashed or this node ended it.
 
         A process that still wants to write more than its pipe holds does not exit: read to the end first.
 
         Raises:
             DeadlineExceeded: the process was killed because its deadline passed.
+            Hindered: there is none, and nobody may take the failure for one.
         """
+        returncode = await self.wait_for_exit()
+        if returncode and not self._is_ended_here and (error := hindrance_of(self._name, returncode, self.stderr_tail)):
+            raise error
+        return returncode
+
+    async def wait_for_exit(self) -> int:
+        """The exit code, negative for any signal. Raises DeadlineExceeded."""
         returncode = await asyncio.shield(self._exited)
         self._check_deadline()
         return returncode
@@ -230,6 +240,10 @@ class GitProcess:
 
     def terminate(self) -> None:
         """Kill the whole process group now, without waiting: readers and writers then see its end."""
+        self._is_ended_here |= not self._exited.done()
+        self._kill_group()
+
+    def _kill_group(self) -> None:
         if not self._exited.done():
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)
@@ -291,7 +305,7 @@ class GitProcess:
         self.terminate()
 
     def _reap(self) -> None:
-        self.terminate()
+        self._kill_group()
         returncode = self._process.poll()
         if returncode is None:  # a hint without an exit; the descriptor stays watched
             return

@@ -249,7 +249,8 @@ class GitPackStore:
             deadline_ms=ANCESTRY_MS,
         )
         stderr = completed.stderr.decode(errors="replace")
-        if completed.returncode > 1 or has_unread(stderr):  # git 2.39 says no where it misses a commit between the two
+        # Git 2.39 says no where it misses a commit between the two.
+        if completed.returncode not in {0, 1} or has_unread(stderr):
             raise _broken(stderr)
         return completed.returncode == 0
 

@@ -51,7 +51,7 @@ async def prepare_packs(directory: Path, names: Sequence[str], object_format: st
             with standing_back(process, niceness):
                 while chunk := await process.read():
                     chunks.append(chunk)
-            if await process.wait() == 0:
+            if await process.wait_for_exit() == 0:
                 return b"".join(chunks)
             cause = f"exit {process.returncode}: {process.stderr_tail.strip()[-300:]}"
     except (OSError, DeadlineExceeded) as error:

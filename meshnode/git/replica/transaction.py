@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Corrupt, DeadlineExceeded
+from meshnode.base.errors import Corrupt, DeadlineExceeded, Hindered
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, symbolic_target
 from meshnode.core.refs import RefEdit
 from meshnode.git.disk import durable
@@ -159,12 +159,17 @@ async def _try_update_ref(commands: GitCommands, git_dir: Path, edits: Sequence[
     except DeadlineExceeded:
         await on_disk(remove_locks, git_dir, names)
         raise
-    if completed.returncode < 0:
-        log.warning("git_killed", extra={"command": "update-ref", "signal": -completed.returncode})
-        await on_disk(remove_locks, git_dir, names)
-    if completed.returncode != 0 and NO_SPACE_IN_GIT in completed.stderr.decode(errors="replace"):
-        raise disk_full()
-    return completed.returncode == 0
+    except Hindered as error:
+        facts = error.fields
+    else:
+        if completed.returncode > 0 and NO_SPACE_IN_GIT in completed.stderr.decode(errors="replace"):
+            raise disk_full()
+        if completed.returncode >= 0:
+            return completed.returncode == 0
+        facts = {"command": "update-ref", "signal": -completed.returncode}
+    log.warning("git_killed", extra=facts)
+    await on_disk(remove_locks, git_dir, names)
+    return False
 
 
 def _command(edit: RefEdit) -> str:

@@ -208,6 +208,6 @@ async def _read_line(process: GitProcess) -> bytes:
     while not line.endswith(b"\n"):
         chunk = await process.read()
         if not chunk:
-            raise EOFError(f"it ended with {await process.wait()}: {process.stderr_tail[-300:]}")
+            raise EOFError(f"it ended with {await process.wait_for_exit()}: {process.stderr_tail[-300:]}")
         line += chunk
     return bytes(line)

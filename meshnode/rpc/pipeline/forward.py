@@ -23,6 +23,7 @@ from meshnode.base.errors import (
     Corrupt,
     DeadlineExceeded,
     Draining,
+    Hindered,
     MeshError,
     OutcomeUnknown,
     Overloaded,
@@ -44,9 +45,9 @@ from meshnode.telemetry.logs import bind
 from meshnode.wire.reads import request_key_of
 from meshnode.wire.status import promises_nothing_written
 
-ELSEWHERE_READ: Final = (ReplicaBehind, PeerUnavailable, Draining, Overloaded, Corrupt, CatalogUnavailable)
+ELSEWHERE_READ: Final = (ReplicaBehind, PeerUnavailable, Draining, Overloaded, Corrupt, CatalogUnavailable, Hindered)
 """Errors after which another replica may well answer a read."""
-ELSEWHERE_WRITE: Final = (ReplicaBehind, PeerUnavailable, Draining, QuorumLost, CatalogUnavailable, Corrupt)
+ELSEWHERE_WRITE: Final = (ReplicaBehind, PeerUnavailable, Draining, QuorumLost, CatalogUnavailable, Corrupt, Hindered)
 """Errors after which another coordinator may well manage. Not Overloaded, but for a full disk: pushes to one repository queue in one
 place on purpose, and going round that queue only makes rounds collide."""
 

@@ -23,6 +23,7 @@ from meshnode.base.errors import (
     CatalogUnavailable,
     DeadlineExceeded,
     Draining,
+    Hindered,
     InvalidRequest,
     MeshError,
     NotFound,
@@ -70,7 +71,7 @@ ATTEMPTS_MAX: Final = 200
 """Attempts at the switch, and at a cluster that does not answer: a quarter of an hour, then the repository stays where
 it is."""
 FOR_THE_MOMENT: Final = (
-    Overloaded, PeerUnavailable, Draining, QuorumLost, ReadOnly, ReplicaBehind, DeadlineExceeded, OutcomeUnknown,
+    Overloaded, PeerUnavailable, Draining, Hindered, QuorumLost, ReadOnly, ReplicaBehind, DeadlineExceeded, OutcomeUnknown,
     CatalogUnavailable, RefConflict,
 )  # fmt: skip
 

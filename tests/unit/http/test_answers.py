@@ -43,6 +43,7 @@ NAME = RepositoryName("demo/requests")
         (errors.RemoteUnavailable, 503),
         (errors.RemoteRefused, 403),
         (errors.Draining, 503),
+        (errors.Hindered, 503),
         (errors.OutcomeUnknown, 504),
         (errors.DeadlineExceeded, 504),
         (errors.Corrupt, 500),

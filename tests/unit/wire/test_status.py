@@ -119,6 +119,7 @@ def test_caller_is_turned_away_by_what_another_node_may_not_suffer_from() -> Non
     assert turning == {
         "CatalogUnavailable",
         "Draining",
+        "Hindered",
         "Overloaded",
         "QuorumLost",
         "RemoteUnavailable",

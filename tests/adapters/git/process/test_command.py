@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from meshnode.base.errors import DeadlineExceeded, MeshError, Overloaded
+from meshnode.base.errors import DeadlineExceeded, Hindered, MeshError, Overloaded
 from meshnode.git.process.command import Completed, GitCommands
 from meshnode.git.process.running import STDERR_TAIL_BYTES, GitProcess
 from tests.adapters.git.conftest import Run
@@ -103,8 +103,39 @@ async def test_process_killed_by_a_signal_has_a_negative_code() -> None:
     done = await GitCommands().run(["version"], git_dir=None, environment={"GIT_TRACE2_EVENT": "/dev/null"})
     assert done.returncode == 0
     async with opened("sleep 100") as process:
-        os.kill(process.pid, signal.SIGTERM)
-        assert await process.wait() == -signal.SIGTERM
+        os.kill(process.pid, signal.SIGBUS)
+        assert await process.wait() == -signal.SIGBUS
+
+
+@pytest.mark.parametrize(
+    ("script", "fact"),
+    [
+        ("kill -9 $PPID", {"signal": 9}),
+        ("kill -15 $PPID; sleep 100", {"signal": 15}),
+        ("echo error: pack-objects died of signal 9 >&2; exit 128", {"signal": 9}),
+        ("echo fatal: unable to create thread: Resource temporarily unavailable >&2; exit 128", None),
+        ("echo error: cannot create pipe: Too many open files >&2; exit 1", {"cause": "Too many open files"}),
+    ],
+    ids=["killed", "terminated", "its child killed", "no processes", "no descriptors"],
+)
+async def test_a_git_that_the_machine_hinders_gives_no_verdict(script, fact) -> None:
+    with pytest.raises(Hindered) as failed:
+        await GitCommands().run(shell(script), git_dir=None)
+    assert failed.value.fields.items() >= (fact or {}).items()
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "echo error: x died of signal 9 >&2",
+        "echo error: x died of signal 7 >&2; exit 1",
+        "echo fatal: no path error: x died of signal 9 >&2; exit 1",
+        "echo error: bad name: Too many open files >&2; exit 1",
+    ],
+)
+async def test_what_only_sounds_like_that_is_a_verdict(script) -> None:
+    done = await GitCommands().run(shell(script), git_dir=None)
+    assert done.returncode == script.count("exit 1")
 
 
 async def test_environment_is_built_from_nothing(monkeypatch: pytest.MonkeyPatch) -> None:

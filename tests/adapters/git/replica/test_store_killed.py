@@ -1,4 +1,6 @@
-"""What a git leaves that is killed at its work goes at once: locks of references, half packs, locks of commit graphs."""
+"""What a git leaves that is killed at its work goes at once: locks of references, half packs, locks of commit graphs.
+And nobody takes its end for an answer.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +13,21 @@ from typing import Final
 
 import pytest
 
-from meshnode.base.errors import Corrupt, DeadlineExceeded, MeshError
+from meshnode.base.errors import Corrupt, DeadlineExceeded, Hindered, MeshError
 from meshnode.git.process.command import Completed, GitCommands
 from meshnode.ports import UpkeepReport
-from tests.contract.replica_fixtures import KEY, MAIN, SIDE, GitTestDisk, Source, created, source, write
+from tests.contract.replica_fixtures import (
+    KEY,
+    MAIN,
+    SIDE,
+    GitTestDisk,
+    Source,
+    all_bytes,
+    created,
+    ingest,
+    source,
+    write,
+)
 
 __all__ = ["source"]
 
@@ -167,3 +180,34 @@ async def test_upkeep_that_nobody_waits_for_any_more_leaves_nothing(
     with pytest.raises(asyncio.CancelledError):
         await waiting
     assert dying.left() == []
+
+
+@pytest.mark.parametrize("command", ["fsck", "verify-pack", "merge-base", "pack-objects", "cat-file"])
+async def test_a_git_that_is_killed_is_taken_neither_for_damage_nor_for_a_no(
+    tmp_path: Path, source: Source, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    dying = Dying(tmp_path, source, monkeypatch, command, KILLED)
+    stores = dying.disk.open()
+    objects = dying.disk.objects
+    writes = await created(stores)
+    await write(stores, writes, writes.update({MAIN: objects.third}, has_pack=True), dying.disk.pack([objects.third]))
+
+    async def ask() -> None:
+        assert not (await stores.reader.inspect(KEY, is_deep=True)).problems
+        assert await stores.packs.is_ancestor(KEY, objects.first, objects.third)
+        assert await all_bytes(stores, KEY, [objects.third], [objects.first])
+
+    dying.flag.touch()
+    with pytest.raises(Hindered, match="git was killed"):
+        await ask()
+    await ask()
+
+
+async def test_nor_for_a_fault_of_the_pack(tmp_path: Path, source: Source, monkeypatch: pytest.MonkeyPatch) -> None:
+    dying = Dying(tmp_path, source, monkeypatch, "index-pack", KILLED)
+    stores = dying.disk.open()
+    first = dying.disk.objects.first
+    round_, pack = (await created(stores)).update({MAIN: first}, has_pack=True), dying.disk.pack([first])
+    dying.flag.touch()
+    with pytest.raises(Hindered, match="git was killed"):
+        await ingest(stores, round_, pack)
