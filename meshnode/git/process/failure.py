@@ -49,7 +49,8 @@ def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError
     lines = [line for line in stderr.splitlines() if not line.startswith("hint:")]  # for whoever could set options
     complaint = "\n".join(lines).strip()[-COMPLAINT_CHARS_MAX:].replace(str(path), "the repository")
     if returncode < 0:
-        return MeshError(f"git was killed before it could {what}", signal=-returncode)
+        crash = MeshError(f"git was killed before it could {what}", signal=-returncode)
+        return hindrance_of("git", returncode, "") or crash
     if _DAMAGE.search(complaint) or _UNREAD.search(stderr):
         return Corrupt(f"git could not {what}", complaint=complaint)
     return InvalidRequest(f"git refused to {what}", complaint=complaint)

@@ -16,6 +16,7 @@ import pytest
 
 from meshnode.base.errors import DeadlineExceeded, Hindered, MeshError, Overloaded
 from meshnode.git.process.command import Completed, GitCommands
+from meshnode.git.process.failure import failure_of
 from meshnode.git.process.running import STDERR_TAIL_BYTES, GitProcess
 from tests.adapters.git.conftest import Run
 from tests.adapters.git.processes import children
@@ -136,6 +137,11 @@ async def test_a_git_that_the_machine_hinders_gives_no_verdict(script, fact) -> 
 async def test_what_only_sounds_like_that_is_a_verdict(script) -> None:
     done = await GitCommands().run(shell(script), git_dir=None)
     assert done.returncode == script.count("exit 1")
+
+
+def test_a_kill_that_this_node_followed_with_its_own_is_a_hindrance_too() -> None:
+    assert isinstance(failure_of("read objects", -signal.SIGKILL, "", Path("/r")), Hindered)
+    assert not isinstance(failure_of("read objects", -signal.SIGBUS, "", Path("/r")), Hindered)
 
 
 async def test_environment_is_built_from_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
