@@ -296,8 +296,11 @@ class CatalogFile:
         """Check that the path still leads to the open file: others would open another one, and both would answer."""
         try:
             status = os.stat(self._place)  # noqa: PTH116 - once for each read; a path's methods take twice as long
-        except OSError as error:
+        except FileNotFoundError as error:
             raise CatalogUnavailable("the catalog's file is gone", path=str(self._path)) from error
+        except OSError as error:
+            facts = {"path": str(self._path), "detail": error.strerror}
+            raise CatalogUnavailable("the catalog's file cannot be used", **facts) from error
         if (status.st_dev, status.st_ino) != self._inode:
             raise CatalogUnavailable("the catalog's file was replaced; restart this node", path=str(self._path))
 

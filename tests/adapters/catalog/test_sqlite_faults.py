@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import shutil
 import sqlite3
@@ -14,10 +15,12 @@ import threading
 import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, InvalidRequest, NewerFormat, NotFound, OutcomeUnknown
+from meshnode.catalog import sqlite_file
 from meshnode.catalog.sqlite import SqliteCatalog
 from meshnode.catalog.sqlite_file import CHANGES_MAX, boottime_ms
 from meshnode.catalog.sqlite_worker import QUEUE_MAX
@@ -223,6 +226,15 @@ async def test_a_file_that_was_moved_away_or_replaced_is_not_used_any_more(catal
         await catalog.get(["a"])
     path.with_suffix(".moved").rename(path)
     assert await value_of(catalog, "a") == b"1"
+
+
+async def test_a_file_on_a_disk_that_fails_is_not_called_gone(catalog: SqliteCatalog, monkeypatch) -> None:
+    def refuse(_path: str) -> None:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(sqlite_file, "os", SimpleNamespace(stat=refuse))
+    with pytest.raises(CatalogUnavailable, match=r"cannot be used .*Input/output error"):
+        await catalog.get(["a"])
 
 
 @pytest.fixture
