@@ -5,6 +5,7 @@ Rule: a check changes nothing that lasts, is bounded in time, and never raises f
 
 from __future__ import annotations
 
+import errno
 import http.client
 import os
 import re
@@ -14,7 +15,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from email.utils import parsedate_to_datetime
 from enum import Enum
 from pathlib import Path
@@ -41,6 +42,12 @@ FREE_BYTES_MIN: Final = 1 << 30
 CONNECT_S: Final = 2.0
 CLOCK_WARN_MS: Final = 10_000
 """HTTP's Date has whole seconds; below this nothing can be said."""
+_DISK_ADVICE: Final[Mapping[int | None, str]] = {
+    errno.ENOSPC: "make room; where `df` shows some, `df -i` says whether the file system has run out of inodes",
+    errno.EDQUOT: "make room, or raise this user's quota",
+    errno.EROFS: "mount it for writing; a file system also turns read-only when its disk fails, which `dmesg` shows",
+    errno.EIO: "the disk fails: look at `dmesg`",
+}
 _GIT_VERSION = re.compile(r"git version (\d+)\.(\d+)")
 _NODES_MAX: Final = 1_000
 
@@ -112,12 +119,8 @@ def check_directory(name: str, directory: Path) -> Check:
             fsync_ms = (time.monotonic_ns() - start) / 1e6
         usage = os.statvfs(directory)
     except OSError as error:
-        return Check(
-            name,
-            Status.FAIL,
-            f"{directory}: {error.strerror}",
-            "make the directory, or give this user the right to write there",
-        )
+        advice = _DISK_ADVICE.get(error.errno, "make the directory, or give this user the right to write there")
+        return Check(name, Status.FAIL, f"{directory}: {error.strerror}", advice)
     free = usage.f_bavail * usage.f_frsize
     detail = f"{directory}: fsync {fsync_ms:.1f} ms, {free / (1 << 30):.1f} GiB free"
     if free < FREE_BYTES_MIN:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import shutil
+import os
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
@@ -36,6 +36,8 @@ FIRST_PART: Final = 20
 """A starting node has better things to do, but plans should not wait for a whole interval."""
 ROOM_BYTES_MIN: Final = 32 << 20
 """With less a disk counts as full before a write has failed."""
+FILES_MIN: Final = 100
+"""A file system that can make fewer files has no room, whatever bytes are free."""
 ROOM_LOOK_MS: Final = 5_000
 
 DiskSpace = Callable[[], tuple[int, int]]
@@ -46,8 +48,9 @@ def disk_space_of(path: Path) -> DiskSpace:
     """Look at the file system of a path."""
 
     def look() -> tuple[int, int]:
-        found = shutil.disk_usage(path)
-        return found.total, found.free
+        found = os.statvfs(path)
+        lacks_files = found.f_files > 0 and 0 <= found.f_favail < FILES_MIN  # some count none, or say -1
+        return found.f_blocks * found.f_frsize, 0 if lacks_files else found.f_bavail * found.f_frsize
 
     return look
 
@@ -64,9 +67,14 @@ class UsageReporter:
 
     def start(self) -> None:
         """Begin to measure."""
+        self.replicas.activity.check_with(lambda: ((), self._warnings()))
         self.site.supervisor.keep("usage", self._run_forever)
         if self.disk_space is not None:
             self.site.supervisor.keep("room", partial(self._watch_room, self.disk_space))
+
+    def _warnings(self) -> list[str]:
+        is_full = self.replicas.activity.is_full()
+        return ["its disk has no room, or had none within the last minute; see `df` and `df -i`"] if is_full else []
 
     async def _watch_room(self, disk_space: DiskSpace) -> None:
         while True:

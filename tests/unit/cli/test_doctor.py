@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import http.server
 import json
 import os
@@ -110,6 +111,17 @@ def test_a_directory_is_tried_with_a_durable_write_that_leaves_nothing(tmp_path:
     assert "fsync" in check.detail
     assert list(tmp_path.iterdir()) == []
     assert check_directory("data", tmp_path / "missing").status is Status.FAIL
+
+
+@pytest.mark.parametrize(
+    ("number", "words"), [(errno.ENOSPC, "df -i"), (errno.EIO, "the disk fails"), (errno.EACCES, "the right to write")]
+)
+def test_the_advice_on_a_directory_fits_what_is_wrong(number, words, tmp_path: Path, monkeypatch) -> None:
+    def refuse(_descriptor: int) -> None:
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(os, "fsync", refuse)
+    assert words in check_directory("data", tmp_path).advice
 
 
 def test_a_key_that_others_can_read_fails_and_one_to_be_made_is_fine(layout: Layout) -> None:
