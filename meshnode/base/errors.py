@@ -12,6 +12,7 @@ Fact: TypeAlias = str | int | float | bool | None
 
 NO_SPACE: Final = "no space left on device"
 FILE_FAILED: Final = "file operation failed"
+NO_GIT_NOW: Final = "cannot start git now"
 
 
 class MeshError(Exception):
@@ -163,8 +164,8 @@ def is_disk_full(error: BaseException | None) -> bool:
 
 
 def is_machine_fault(error: MeshError) -> bool:
-    """Whether the system of one node refused, so that another may do better: no room, no descriptor, a file system that is read-only."""
-    return is_disk_full(error) or error.message == FILE_FAILED
+    """Whether the system of one node refused, so that another may do better: no room, descriptor or process, a file system that is read-only."""
+    return is_disk_full(error) or error.message in {FILE_FAILED, NO_GIT_NOW}
 
 
 class TooLarge(MeshError):

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from meshnode.base.errors import FILE_FAILED, MeshError
+import pytest
+
+from meshnode.base.errors import FILE_FAILED, NO_GIT_NOW, Hindered, MeshError, Overloaded
 from meshnode.config import ReplicationSettings
 from meshnode.engine.ground.activity import FULL_MS
 from meshnode.engine.write.lone_writers import IN_A_ROW
@@ -29,9 +31,14 @@ def test_a_push_that_finds_no_room_at_its_leader_is_led_by_the_next() -> None:
     play(story)
 
 
-def test_so_is_one_that_its_leader_has_no_descriptor_for() -> None:
+@pytest.mark.parametrize(
+    "error",
+    [MeshError(FILE_FAILED, cause="Too many open files"), Overloaded(NO_GIT_NOW), Hindered("git was killed")],
+    ids=["descriptor", "process", "memory"],
+)
+def test_so_is_one_for_which_its_leader_lacks_something_else(error: MeshError) -> None:
     async def fail(*_: object) -> None:
-        raise MeshError(FILE_FAILED, cause="Too many open files")
+        raise error
 
     async def story(cluster: MemoryCluster) -> None:
         usual, second, _ = await nodes(cluster)

@@ -460,19 +460,20 @@ def test_the_background_pauses_for_as_long_as_the_rate_wants() -> None:
     play(story)
 
 
-def test_a_look_whose_git_is_killed_says_so_and_the_replica_stays() -> None:
+@pytest.mark.parametrize("error", [Hindered("git was killed"), Overloaded("cannot start git now")])
+def test_a_look_that_git_cannot_end_says_so_and_the_replica_stays(error) -> None:
     async def story(cluster: MemoryCluster) -> None:
         reader = cluster.engine("n2").replicas.disk.reader
         inspect = reader.inspect
 
         async def killed(key: ReplicaKey, *, is_deep: bool) -> Any:
             if is_deep:
-                raise Hindered("git was killed")
+                raise error
             return await inspect(key, is_deep=False)
 
         reader.inspect = killed
         report = await scrub(cluster, "n2")
-        assert (report.verdict, list(report.findings)) == (Verdict.UNFINISHED, ["git was killed"])
+        assert (report.verdict, list(report.findings)) == (Verdict.UNFINISHED, [error.message])
         assert not (await cluster.record(NAME)).inconsistent
 
     play(story)

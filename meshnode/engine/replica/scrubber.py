@@ -250,10 +250,8 @@ class Scrubber:
                     return _Look(finding=Finding(Verdict.UNFINISHED, PARENTS_FAULT), generation=look.generation)
         except Corrupt as damage:
             look.finding = Finding(Verdict.DAMAGED, str(damage))
-        except Hindered as error:
-            look.finding = Finding(Verdict.UNFINISHED, error.message)
-        except (DeadlineExceeded, Overloaded) as error:
-            look.finding = _unapplied(error)
+        except (DeadlineExceeded, Overloaded, Hindered) as error:
+            look.finding = Finding(Verdict.UNFINISHED, error.message) if look.generation else _unapplied(error)
         except CatalogUnavailable:
             raise
         except MeshError as error:

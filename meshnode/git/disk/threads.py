@@ -53,11 +53,20 @@ class Threads:
         result: _Begun[T] = _Begun()
         with self._lock:
             if self._started <= self._unfinished and self._started < THREADS_MAX:
-                threading.Thread(target=self._serve, name=f"{self._name}-{self._started}", daemon=True).start()
-                self._started += 1
+                self._start_another()
             self._unfinished += 1
         self._jobs.put((work, result))
         return result
+
+    def _start_another(self) -> None:
+        """At a container's limit of processes, those that are there do the work. Raises RuntimeError where there is none."""
+        try:
+            threading.Thread(target=self._serve, name=f"{self._name}-{self._started}", daemon=True).start()
+        except RuntimeError:
+            if not self._started:
+                raise
+        else:
+            self._started += 1
 
     def _serve(self) -> None:
         # One that wakes is not to take the processor from the loop, whose interpreter it would only wait for: sched(7).

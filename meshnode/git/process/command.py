@@ -29,7 +29,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
-from meshnode.base.errors import DeadlineExceeded, MeshError, Overloaded
+from meshnode.base.errors import NO_GIT_NOW, DeadlineExceeded, MeshError, Overloaded
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.process.priority import standing_back
 from meshnode.git.process.running import GitProcess, OnStderr
@@ -207,7 +207,7 @@ class GitCommands:
             places.leave()
             if error.errno in _EXHAUSTED:
                 raise Overloaded(
-                    "cannot start git now", command=argv[0], cause=str(error), retry_after_ms=_RETRY_AFTER_MS
+                    NO_GIT_NOW, command=argv[0], cause=str(error), retry_after_ms=_RETRY_AFTER_MS
                 ) from error
             raise MeshError("cannot start git", command=argv[0], cause=str(error)) from error
         except BaseException:  # a NUL in an argument, say: the place must not stay taken

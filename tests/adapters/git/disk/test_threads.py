@@ -11,7 +11,7 @@ import pytest
 
 from meshnode.base.errors import Overloaded
 from meshnode.git.disk.files import on_disk
-from meshnode.git.disk.threads import BATCH_MAX, THREADS_MAX, Batches, finish_once_begun, in_thread
+from meshnode.git.disk.threads import BATCH_MAX, THREADS_MAX, Batches, Threads, finish_once_begun, in_thread
 
 WAIT_S = 30
 
@@ -99,6 +99,21 @@ async def test_all_first_halves_of_a_batch_come_before_the_second_ones_and_each_
     assert steps == ["one 1", "failing 1", "early 1", "other 1", "one 2", "other 2"]
     many = [batches.begin(halves(str(number))) for number in range(2 * BATCH_MAX + 1)]
     assert await asyncio.gather(*many) == [str(number) for number in range(len(many))]
+
+
+async def test_work_that_gets_no_thread_of_its_own_waits_for_one_that_is_there(monkeypatch) -> None:
+    def refuse(_thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    threads, go_on = Threads("test"), threading.Event()
+    first = threads.begin(lambda: go_on.wait(WAIT_S))
+    with monkeypatch.context() as patched:
+        patched.setattr(threading.Thread, "start", refuse)
+        second = threads.begin(lambda: "done")
+        with pytest.raises(RuntimeError):
+            Threads("none").begin(lambda: "never")
+    go_on.set()
+    assert await asyncio.gather(first, second) == [True, "done"]
 
 
 async def test_a_batch_that_gets_no_thread_fails_and_the_next_one_runs() -> None:
