@@ -23,7 +23,6 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import PartitionId, RepositoryId
 from meshnode.build_info import join_version
 from meshnode.catalog.metered import MeteredCatalog
-from meshnode.catalog.open import ETCD
 from meshnode.config.live import LiveSettings
 from meshnode.core.applications import Application
 from meshnode.core.formats import REDO_LOG
@@ -66,6 +65,7 @@ from meshnode.git.worker.pool import WorkerPool
 from meshnode.peer.grpc import GrpcPeers
 from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.ports import Catalog, Membership, Peers, RemoteTransport
+from meshnode.ports.catalog import RemoteCatalog
 from meshnode.positions.open import open_position_store
 from meshnode.telemetry.access import Access, AccessLog
 from meshnode.telemetry.metrics import Metrics
@@ -146,7 +146,7 @@ class NodeParts:
                 remotes=self.remotes,
                 disk_space=disk_space_of(config.node.data),
                 disk_beat=Pulse(config.node.data).beat,
-                is_catalog_remote=config.catalog.url.startswith(ETCD),
+                catalog_ping=catalog.ping if isinstance(catalog, RemoteCatalog) else None,
                 positions=self._positions,
                 note_read_replicas=self._note_read_replicas,
                 note_families=self._note_families,

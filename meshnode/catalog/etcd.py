@@ -14,6 +14,8 @@ from contextlib import aclosing
 from itertools import islice
 from typing import Any, Final
 
+from google.protobuf.empty_pb2 import Empty
+
 from meshnode.base.errors import CatalogUnavailable, Corrupt, Forbidden, MeshError, NotFound, OutcomeUnknown
 from meshnode.catalog.checks import KEYS_MAX, check_keys, check_range, check_transaction, check_ttl
 from meshnode.catalog.etcd_changes import replay_changes, scan_changes
@@ -30,6 +32,8 @@ from meshnode.ports import Compare, Delete, Entry, Put, WatchEvent
 _ANY_KEY: Final = "-"
 """Any key that the user may read; there need not be one."""
 _TXN: Final = Method("/etcdserverpb.KV/Txn", pb.TxnResponse)
+_HEALTH: Final = Method("/grpc.health.v1.Health/Check", Empty)
+"""Any read waits while etcd syncs its database, a serializable one too; so does the renewal of a lease."""
 _LEASE_GRANT: Final = Method("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantResponse)
 _LEASE_REVOKE: Final = Method("/etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeResponse)
 _LEASE_KEEP_ALIVE: Final = Method("/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse)
@@ -175,6 +179,10 @@ class EtcdCatalog:
         """Yield hints, the first one "" as soon as the watch stands. See `ports.Catalog`."""
         start, end = self._range(prefix)
         return watch_range(self._members, start, end, len(self._prefix))
+
+    async def ping(self) -> None:
+        """Ask a member for its health, whatever it says. See `ports.catalog.RemoteCatalog`."""
+        await self._members.ask(_HEALTH, Empty())
 
     async def open_lease(self, ttl_ms: int) -> int:
         """Start a lease. etcd counts in seconds, rounded up here, and has a minimum of its own (about two)."""

@@ -100,8 +100,8 @@ class EtcdMembers:
         self._looked_s = 0.0
         # Nodes share one list of endpoints; each begins with another one.
         shuffle(self._members)
-        self._answer_s = 0.0
-        """How long the last answer to a question took."""
+        self._answer_s: dict[str, float] = {}
+        """How long the last answer took, by method."""
         self._token = ""
         self._login = asyncio.Lock()
         self._is_closed = False
@@ -192,10 +192,10 @@ class EtcdMembers:
                 member.unary.clear()
                 await old.close(None)
 
-    def _patience_s(self, unanswered: int) -> float:
+    def _patience_s(self, method: Method[Any], unanswered: int) -> float:
         """How long a question waits for one member: a quarter of the deadline, or up to half while answers take long."""
-        whole_s = self._settings.deadline_ms / 1_000
-        return whole_s if unanswered >= SHORT_ATTEMPTS else min(max(whole_s / 4, 2 * self._answer_s), whole_s / 2)
+        whole_s, last_s = self._settings.deadline_ms / 1_000, self._answer_s.get(method.path, 0)
+        return whole_s if unanswered >= SHORT_ATTEMPTS else min(max(whole_s / 4, 2 * last_s), whole_s / 2)
 
     async def _call(
         self, method: Method[Answer], request: Message, deadline_s: float, *, is_repeatable: bool
@@ -205,7 +205,7 @@ class EtcdMembers:
         while True:
             metadata = await self.metadata(deadline_s)
             member = await self.pick(deadline_s)
-            attempt_s = self._patience_s(unanswered) if is_repeatable else self._settings.deadline_ms / 2_000
+            attempt_s = self._patience_s(method, unanswered) if is_repeatable else self._settings.deadline_ms / 2_000
             sent_s = _now_s()
             timeout_s = min(attempt_s, deadline_s - sent_s)
             if timeout_s < attempt_s * ATTEMPT_SHARE_MIN and not is_repeatable:
@@ -215,7 +215,7 @@ class EtcdMembers:
             except grpc.aio.AioRpcError as error:
                 code, details, cause = error.code(), error.details() or "", error
             else:
-                self._answer_s = _now_s() - sent_s if is_repeatable else self._answer_s
+                self._answer_s[method.path] = _now_s() - sent_s
                 return answer
             unanswered += code is grpc.StatusCode.DEADLINE_EXCEEDED
             verdict = judge(code, details)
@@ -273,7 +273,7 @@ class EtcdMembers:
             attempt = unanswered = 0
             while True:
                 member = await self.pick(deadline_s)
-                timeout_s = min(self._patience_s(unanswered), deadline_s - _now_s())
+                timeout_s = min(self._patience_s(_AUTHENTICATE, unanswered), deadline_s - _now_s())
                 try:
                     answer = await self._attempt(member, _AUTHENTICATE, request, (_HAS_LEADER,), max(timeout_s, 0.001))
                 except grpc.aio.AioRpcError as error:

@@ -33,6 +33,7 @@ from meshnode.core.record import Record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.asked_transport import AskedTransport
+from meshnode.engine.ground.catalog_distance import Ping
 from meshnode.engine.ground.disk_note import DiskNote
 from meshnode.engine.ground.duty_lease import DutyLease
 from meshnode.engine.ground.entry_feed import EntryFeed
@@ -150,8 +151,8 @@ class World:
     """None: what the disk holds is not known."""
     disk_beat: Beat | None = None
     """None: a disk that hangs is not noticed."""
-    is_catalog_remote: bool = False
-    """Whether a network lies between nodes and catalog, so that some may be further from it than others."""
+    catalog_ping: Ping | None = None
+    """None: no node is further from the catalog than another."""
     note_read_replicas: Callable[[frozenset[PartitionId]], Awaitable[None]] = _keep_no_note
     """Writes down, for a rebuild of the catalog, which partitions this node has read replicas of."""
     note_families: Callable[[Mapping[RepositoryId, PartitionId]], Awaitable[None]] = _keep_no_note
@@ -491,8 +492,8 @@ class NodeEngine:
         Says that this node is ready when each replica that was behind has had its turn, or after `catch_up_ms`.
         """
         self.replicas.start()
-        if self.world.is_catalog_remote:
-            self.lease.distance.start()
+        if self.world.catalog_ping is not None:
+            self.lease.distance.start(self.world.catalog_ping)
             self.activity.check_with(lambda: ((), self.lease.distance.warnings()))
         await self.lease.announce(is_looking=not self.first_use.is_over)
         self.age.start()

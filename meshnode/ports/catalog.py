@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from meshnode.base.structs import struct
 
@@ -107,4 +107,13 @@ class Catalog(Protocol):
 
     async def close(self) -> None:
         """Release connections, files and tasks."""
+        ...
+
+
+@runtime_checkable
+class RemoteCatalog(Protocol):
+    """What a catalog has beside that, where a network lies between it and the nodes."""
+
+    async def ping(self) -> None:
+        """Go there and back, and wait for nothing else: not for its disk, nor for its other members. Raises MeshError."""
         ...

@@ -199,6 +199,7 @@ async def test_a_user_with_its_password_reads_writes_watches_and_leases_below_it
         lease = await catalog.open_lease(60_000)
         await catalog.transact([], [Put("a", b"1", lease)])
         assert await catalog.keep_lease(lease)
+        await catalog.ping()
         assert all(await catalog.get(["a"]))
         assert [entry.key for entry in await catalog.range("")] == ["a"]
         async with asyncio.timeout(RESUME_S):

@@ -203,7 +203,7 @@ class MemoryCluster:
                 on_settings=self.settings.setdefault(own, []).append,
                 remotes=self.remotes,
                 disk_beat=self.beats.get(own),
-                is_catalog_remote=own in self.times_catalog,
+                catalog_ping=(lambda: catalog.get([keys.CLUSTER])) if own in self.times_catalog else None,
                 on_refused=lambda reason: self.refused.update({own: reason}),
             ),
             replication=SETTINGS,

@@ -1,20 +1,22 @@
 """Measures how long the catalog takes to answer this node: a write waits for it several times, so it is better led near by.
 
-    a small read each second --> the middle one of the last five --> told with the lease, once it has changed for good
+    a ping each second --> the middle one of the last five --> told with the lease, once it has changed for good
 
-`core/nodes.py` says who is far. Looks are counted, not time: a node that is busy leading does not blame the way.
+`core/nodes.py` says who is far. A read would also wait for etcd's disk, longer or shorter by chance, and leaders would come and go.
+Looks are counted, not time: a node that is busy leading does not blame the way.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 from statistics import median_low
 from typing import Final
 
-from meshnode.base.errors import CatalogUnavailable
+from meshnode.base.errors import MeshError
 from meshnode.base.waits import ends_within
-from meshnode.core import keys
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.site import Site
 
@@ -24,6 +26,8 @@ SAMPLES: Final = 5
 CHANGED_TIMES: Final = 1.5
 CHANGED_MS: Final = 20
 """What differs by less than both together is not told: all nodes read the leases again whenever one changes."""
+
+Ping = Callable[[], Awaitable[None]]
 
 
 class CatalogDistance:
@@ -36,10 +40,10 @@ class CatalogDistance:
         self.ms: int | None = None
         """None: it is not measured."""
 
-    def start(self) -> None:
+    def start(self, ping: Ping) -> None:
         """Begin to measure; the catalog is near until it is found otherwise."""
         self.ms = 0
-        self._site.supervisor.keep("catalog-distance", self._measure_forever)
+        self._site.supervisor.keep("catalog-distance", partial(self._measure_forever, ping))
 
     def warnings(self) -> list[str]:
         """That this node is far, where it is."""
@@ -48,10 +52,10 @@ class CatalogDistance:
         took = f"the catalog answers it in some {self.ms} ms, far later than another node"
         return [f"{took}: nearer ones lead its writes, and its reads are slow; look at the network between them"]
 
-    async def _measure_forever(self) -> None:
+    async def _measure_forever(self, ping: Ping) -> None:
         while True:
-            read, looks = self._site.supervisor.spawn("catalog-distance-read", self._read()), 0
-            while not await ends_within(read, LOOK_MS / 1_000):
+            asked, looks = self._site.supervisor.spawn("catalog-ping", _try(ping)), 0
+            while not await ends_within(asked, LOOK_MS / 1_000):
                 looks += 1
             self._samples.append(looks * LOOK_MS)
             usual_ms = median_low(self._samples)
@@ -60,6 +64,7 @@ class CatalogDistance:
                 self.ms = usual_ms
             await self._site.clock.sleep(BEAT_MS)
 
-    async def _read(self) -> None:
-        with suppress(CatalogUnavailable):  # the wait in vain counts; its silence is told elsewhere
-            await self._site.catalog.get([keys.CLUSTER])
+
+async def _try(ping: Ping) -> None:
+    with suppress(MeshError):  # a wait in vain counts; what is wrong is told elsewhere
+        await ping()
