@@ -1,6 +1,6 @@
 """Calls to the members of an etcd cluster: one channel a member, so that it is known which one was asked.
 
-    call() --> pick() a connected member, trusted ones first --> one RPC --> answer | failure, judged
+    call() --> pick() a connected member, trusted and quick ones first --> one RPC --> answer | failure, judged
                    ^                                                           |
                    +-- elsewhere, after a short pause <------------------------+
 
@@ -32,6 +32,10 @@ from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
 
 SUSPECT_S: Final = 3.0
 """How long a member that did not answer is asked only where no other is connected."""
+QUICK_S: Final = 0.02
+"""A member that took longer is left for one that took less: its own disk, or the way to it, may be what is slow."""
+FADING_S: Final = 10.0
+"""What a member took counts half after this time, so that each is tried again: one that took 200 ms after half a minute."""
 PAUSE_S: Final = (0.01, 0.02, 0.05, 0.1)
 """Pauses between attempts; the last one repeats. An election takes a second, a token a millisecond."""
 CONNECT_POLL_S: Final = 0.01
@@ -83,7 +87,15 @@ class Member:
     certificate: int
     """Version of the credentials that the channel was made with."""
     suspect_until_s: float = 0.0
+    took_s: float = 0.0
+    """How long its last attempt took, answered or not."""
+    ended_s: float = 0.0
     unary: dict[str, Any] = field(default_factory=dict)
+
+    def rank(self, now_s: float) -> tuple[float, float]:
+        """The least is asked."""
+        faded_s: float = self.took_s * 0.5 ** ((now_s - self.ended_s) / FADING_S)
+        return max(0.0, self.suspect_until_s - now_s), max(QUICK_S, faded_s)
 
     def is_connected(self) -> bool:
         """Whether a connection stands; starts making one where it does not."""
@@ -130,7 +142,7 @@ class EtcdMembers:
         return await self._call(method, request, deadline_s, is_repeatable=False)
 
     async def pick(self, deadline_s: float) -> Member:
-        """A connected member, one under suspicion only if there is no other.
+        """A connected member, one under suspicion only if there is no other, a slow one only if none was quicker.
 
         Raises:
             CatalogUnavailable: none is connected by `deadline_s` (loop time), or this is closed.
@@ -141,7 +153,7 @@ class EtcdMembers:
                 await self._dial_renewed([member for member in self._members if member not in connected])
             if connected:
                 now_s = _now_s()
-                return min(connected, key=lambda member: max(0.0, member.suspect_until_s - now_s))
+                return min(connected, key=lambda member: member.rank(now_s))
             if _now_s() >= deadline_s:
                 raise CatalogUnavailable("no etcd member can be reached", endpoints=",".join(self._settings.endpoints))
             await asyncio.sleep(CONNECT_POLL_S)
@@ -217,6 +229,9 @@ class EtcdMembers:
             else:
                 self._answer_s[method.path] = _now_s() - sent_s
                 return answer
+            finally:
+                member.ended_s = _now_s()
+                member.took_s = member.ended_s - sent_s
             unanswered += code is grpc.StatusCode.DEADLINE_EXCEEDED
             verdict = judge(code, details)
             if verdict is Verdict.REFUSED and (refused := refusal(code, details)) is not None:

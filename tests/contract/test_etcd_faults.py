@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager
@@ -12,6 +13,7 @@ from functools import partial
 import pytest
 
 from meshnode.base.errors import CatalogUnavailable, OutcomeUnknown
+from meshnode.catalog import etcd_members
 from meshnode.catalog.etcd import EtcdCatalog
 from meshnode.config import CatalogSettings
 from meshnode.ports import Compare, Put, WatchEvent
@@ -41,6 +43,12 @@ async def cluster(members: EtcdCluster) -> EtcdCluster:
     await members.leader()
     await members.control("del", "--prefix", "/test/")
     return members
+
+
+@pytest.fixture(autouse=True)
+def _members_in_their_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    """However long an answer takes on this machine, the first member is asked first."""
+    monkeypatch.setattr(etcd_members, "QUICK_S", math.inf)
 
 
 @asynccontextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -18,6 +19,7 @@ from meshnode.auth.tls import server_credentials
 from meshnode.base.errors import CatalogUnavailable, Forbidden, OutcomeUnknown
 from meshnode.catalog import etcd_members, etcd_watch
 from meshnode.catalog.etcd import EtcdCatalog
+from meshnode.catalog.etcd_members import FADING_S, QUICK_S
 from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
 from meshnode.catalog.etcd_watch import BATCH_REVISIONS, FLOOD_EVENTS
 from meshnode.config import CatalogSettings
@@ -40,6 +42,12 @@ KEEP = "/etcdserverpb.Lease/LeaseKeepAlive"
 AUTHENTICATE = "/etcdserverpb.Auth/Authenticate"
 WRITE = [Put("a", b"1")]
 READ = answer(pb.TxnResponse(responses=[pb.ResponseOp(response_range=pb.RangeResponse())]))
+
+
+@pytest.fixture(autouse=True)
+def _members_in_their_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    """However long an answer takes on this machine, the first member is asked first."""
+    monkeypatch.setattr(etcd_members, "QUICK_S", math.inf)
 
 
 @asynccontextmanager
@@ -202,7 +210,27 @@ async def test_an_etcd_that_is_slow_is_waited_for_and_soon_asked_only_once(membe
         )
 
 
-async def test_so_is_one_that_takes_long_to_check_the_password(password: Path, monkeypatch) -> None:
+async def test_a_member_that_is_slow_is_left_for_another_and_tried_again_later(monkeypatch) -> None:
+    monkeypatch.setattr(etcd_members, "QUICK_S", QUICK_S)
+    way = SlowWay(monkeypatch, delay_s=QUICK_S / 2)
+    async with FakeEtcd({TXN: [way.late(READ)]}) as first, FakeEtcd({TXN: [READ]}) as second:
+        async with connected(first, second, deadline_ms=1_200_000) as catalog:
+            await both_connected(catalog)
+
+            async def asked_after(time_s: float) -> tuple[int, int]:
+                way.now_s += time_s
+                for _ in range(3):
+                    await catalog.get(["a"])
+                return len(first.requests), len(second.requests)
+
+            assert await asked_after(0) == (3, 0)
+            way.delay_s = 10 * QUICK_S
+            assert await asked_after(0) == (4, 2)
+            assert await asked_after(3 * FADING_S) == (4, 5)
+            assert await asked_after(FADING_S) == (5, 7)
+
+
+async def test_an_etcd_is_waited_for_that_takes_long_to_check_the_password(password: Path, monkeypatch) -> None:
     way = SlowWay(monkeypatch, delay_s=400)
     scripts = {AUTHENTICATE: [way.late(answer(pb.AuthenticateResponse(token="t1")))], TXN: [READ]}
     async with FakeEtcd(scripts) as member, connected(member, password=password, deadline_ms=1_200_000) as catalog:
