@@ -20,9 +20,9 @@ from meshnode.core.decoding import decode
 from meshnode.core.formats import LEVEL_FIRST
 from meshnode.core.keys import DECODED_MAX, encode_json
 
-FAR_TIMES: Final = 3
-FAR_MS: Final = 40
-"""A node is far from the catalog where it waits so many times as long for it as the nearest one, and so much more."""
+LAG_TIMES: Final = 3
+LAG_MS: Final = 40
+"""A node lags where it waits so many times as long as the quickest one, and so much more."""
 
 
 class NodeState(Enum):
@@ -66,24 +66,24 @@ class OnlineNode:
     """Whether its disk lacks room, so that others had better lead writes. Advice, which an older program does without."""
     is_stalled: bool = False
     """Whether its disk hangs or fails, so that others had better not wait for it. Advice as well."""
-    catalog_ms: int | None = field(default=None, compare=False)
-    """How long the catalog takes to answer it; None: it does not tell. Advice on who leads, and no change of the cluster."""
+    waits_ms: int | None = field(default=None, compare=False)
+    """The way to the catalog and a small write to its disk; None: it does not tell. Advice on who leads, and no change of the cluster."""
 
     def is_looking_in(self, partition: PartitionId) -> bool:
         """Whether what records say of its replicas there is not sure yet."""
         return self.is_looking and partition not in self.looked_at
 
 
-def far_from_catalog(nodes: Collection[OnlineNode]) -> list[NodeId]:
+def lagging_nodes(nodes: Collection[OnlineNode]) -> list[NodeId]:
     """Those that had better leave it to the others to lead writes.
 
     Nobody where one does not tell: an older program would go on sending writes to a leader that the others avoid.
     """
-    told = {node.node: node.catalog_ms for node in nodes if node.catalog_ms is not None}
+    told = {node.node: node.waits_ms for node in nodes if node.waits_ms is not None}
     if not told or len(told) < len(nodes):
         return []
-    far_ms = FAR_TIMES * min(told.values()) + FAR_MS
-    return [node for node, catalog_ms in told.items() if catalog_ms >= far_ms]
+    lag_ms = LAG_TIMES * min(told.values()) + LAG_MS
+    return [node for node, waits_ms in told.items() if waits_ms >= lag_ms]
 
 
 def encode_node(node: Node) -> bytes:
@@ -129,8 +129,8 @@ def encode_online(online: OnlineNode) -> bytes:
         "started_at_ms": online.started_at_ms,
         "format_level": online.format_level,
     }
-    if online.catalog_ms is not None:
-        told["catalog_ms"] = online.catalog_ms
+    if online.waits_ms is not None:
+        told["waits_ms"] = online.waits_ms
     looking = {"is_looking": True, "looked_at": sorted(online.looked_at)} if online.is_looking else {}
     disk = {"is_full": online.is_full, "is_stalled": online.is_stalled}
     return encode_json({**told, **looking, **{name: True for name, is_so in disk.items() if is_so}})
@@ -151,6 +151,6 @@ def decode_online(value: bytes) -> OnlineNode:
             looked_at=frozenset(map(parse_partition_id, fields.optional_numbers("looked_at"))),
             is_full=fields.has("is_full") and fields.truth("is_full"),
             is_stalled=fields.has("is_stalled") and fields.truth("is_stalled"),
-            catalog_ms=fields.number("catalog_ms") if fields.has("catalog_ms") else None,
+            waits_ms=fields.number("waits_ms") if fields.has("waits_ms") else None,
         ),
     )

@@ -33,7 +33,6 @@ from meshnode.core.record import Record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.asked_transport import AskedTransport
-from meshnode.engine.ground.catalog_distance import Ping
 from meshnode.engine.ground.disk_note import DiskNote
 from meshnode.engine.ground.duty_lease import DutyLease
 from meshnode.engine.ground.entry_feed import EntryFeed
@@ -41,6 +40,7 @@ from meshnode.engine.ground.family_notes import FamilyNotes
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.meter import Meter
 from meshnode.engine.ground.own_lease import OwnLease
+from meshnode.engine.ground.own_waits import Ping
 from meshnode.engine.ground.partition_records import PartitionRecords
 from meshnode.engine.ground.read_replica_notes import ReadReplicaNotes
 from meshnode.engine.ground.records import Records
@@ -152,7 +152,7 @@ class World:
     disk_beat: Beat | None = None
     """None: a disk that hangs is not noticed."""
     catalog_ping: Ping | None = None
-    """None: no node is further from the catalog than another."""
+    """None: all nodes share a machine with the catalog, and none is found to lag."""
     note_read_replicas: Callable[[frozenset[PartitionId]], Awaitable[None]] = _keep_no_note
     """Writes down, for a rebuild of the catalog, which partitions this node has read replicas of."""
     note_families: Callable[[Mapping[RepositoryId, PartitionId]], Awaitable[None]] = _keep_no_note
@@ -493,8 +493,8 @@ class NodeEngine:
         """
         self.replicas.start()
         if self.world.catalog_ping is not None:
-            self.lease.distance.start(self.world.catalog_ping)
-            self.activity.check_with(lambda: ((), self.lease.distance.warnings()))
+            self.lease.waits.start(self.world.catalog_ping)
+            self.activity.check_with(lambda: ((), self.lease.waits.warnings()))
         await self.lease.announce(is_looking=not self.first_use.is_over)
         self.age.start()
         self.repairs.start()
@@ -509,7 +509,13 @@ class NodeEngine:
         self.departure.start()
         self.usage.start()
         if (beat := self.world.disk_beat) is not None:
-            DiskWatch(site=self.site, activity=self.activity, settings=self.driver.settings, beat=beat).start()
+            DiskWatch(
+                site=self.site,
+                activity=self.activity,
+                settings=self.driver.settings,
+                beat=beat,
+                wait=self.lease.waits.disk,
+            ).start()
         RunNotes(site=self.site, store=self.world.disk.store, interval_ms=self.world.run_note_ms).start()
         if not self.first_use.is_over:
             self.supervisor.keep("first-looks", self._look_at_the_others)

@@ -59,11 +59,11 @@ def test_a_push_is_read_back_from_every_node(clustered: Cluster, name: str, sour
         assert list_refs(clustered.url(node, name)) == list_refs(source)
 
 
-def test_every_node_tells_how_long_etcd_takes_to_answer_it(clustered: Cluster, etcd: EtcdCluster) -> None:
+def test_every_node_tells_how_long_it_waits(clustered: Cluster, etcd: EtcdCluster) -> None:
     async def told() -> list[bool]:
         catalog = await open_catalog(CatalogSettings(url=etcd.url))
         try:
-            return [decode_online(entry.value).catalog_ms is not None for entry in await catalog.range(ONLINE)]
+            return [decode_online(entry.value).waits_ms is not None for entry in await catalog.range(ONLINE)]
         finally:
             await catalog.close()
 

@@ -27,7 +27,7 @@ from meshnode.core.applications import Application, decode_application
 from meshnode.core.avoided import AvoidOrder, decode_avoid_order
 from meshnode.core.cluster import ClusterSettings, decode_settings
 from meshnode.core.control import MoveControl, decode_control
-from meshnode.core.nodes import Node, NodeState, OnlineNode, decode_node, decode_online, encode_node, far_from_catalog
+from meshnode.core.nodes import Node, NodeState, OnlineNode, decode_node, decode_online, encode_node, lagging_nodes
 from meshnode.core.partition import Partition, decode_partition
 from meshnode.core.quorum import has_quorum
 from meshnode.engine.ground.ranges import read_all
@@ -82,7 +82,7 @@ class ClusterMembership:
         self._is_stalled = is_stalled
         self._stalled: frozenset[NodeId] = frozenset()
         """Other nodes that say so of their disks."""
-        self._is_anybody_far = False
+        self._does_anybody_lag = False
         self._settings_entry: bytes | None = None
         self.has_position_agreement = False
         """Whether there is, or was, an agreement on positions of users."""
@@ -197,7 +197,7 @@ class ClusterMembership:
             online = [decode_online(entry.value) for entry in entries[keys.ONLINE]]
             self._online = {node.node: node for node in online}
             self._stalled = frozenset(node.node for node in online if node.is_stalled and node.node != self.own)
-            self._is_anybody_far = bool(far_from_catalog(online))
+            self._does_anybody_lag = bool(lagging_nodes(online))
         if keys.PARTITIONS in entries:
             self._take_partitions(entries[keys.PARTITIONS], reading)
         if keys.MOVE_CONTROL in entries:
@@ -292,11 +292,11 @@ class ClusterMembership:
         """Whether its disk hangs or fails; of another node that is known a moment later."""
         return self._is_stalled() if node == self.own else node in self._stalled
 
-    def far_among(self, nodes: Iterable[NodeId]) -> Collection[NodeId]:
-        """Those of `nodes` that the catalog answers far later than another of them; by what all know, of this node too."""
-        if not self._is_anybody_far:
+    def lagging_among(self, nodes: Iterable[NodeId]) -> Collection[NodeId]:
+        """Those of `nodes` that wait far longer for catalog or disk than another of them; by what all know, of this node too."""
+        if not self._does_anybody_lag:
             return ()
-        return far_from_catalog([self._online[node] for node in nodes if node in self._online])
+        return lagging_nodes([self._online[node] for node in nodes if node in self._online])
 
     def dispensable(self, believed: Sequence[NodeId], replicas: Sequence[NodeId]) -> Collection[NodeId]:
         """Those of the `believed` whose disks are stalled, where the others are online and a quorum of `replicas`.

@@ -12,8 +12,8 @@ from meshnode.config import ReplicationSettings
 from meshnode.core import keys
 from meshnode.core.formats import LEVEL_NEWEST
 from meshnode.core.nodes import OnlineNode, encode_online
-from meshnode.engine.ground.catalog_distance import CatalogDistance
 from meshnode.engine.ground.membership import ClusterMembership
+from meshnode.engine.ground.own_waits import OwnWaits
 from meshnode.engine.ground.site import Site
 from meshnode.ports import Put
 
@@ -33,7 +33,7 @@ class OwnLease:
         self._membership = membership
         self._version = version
         self._settings = settings
-        self.distance = CatalogDistance(site, membership)
+        self.waits = OwnWaits(site, membership)
         self._lease = 0
         self._is_retired = False
         self._is_looking = False
@@ -95,7 +95,7 @@ class OwnLease:
             looked_at=self._looked_at,
             is_full=self._membership.is_full(self._own),
             is_stalled=self._membership.is_stalled(self._own),
-            catalog_ms=self.distance.ms,
+            waits_ms=self.waits.told_ms(),
         )
 
     async def _tell(self, lease: int) -> None:

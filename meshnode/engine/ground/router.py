@@ -3,7 +3,7 @@
 Reads: consistent replicas and read replicas that are ONLINE and AVAILABLE; this node first if it is one of them (a hop
 saved) unless its replica is in trouble (then last), the others in random order. Writes: consistent replicas in one order that is the same for everyone, so that pushes to
 one repository queue in one place; a preference only, the record's compare-and-set makes it safe. Nodes whose disk is full or stalled come last,
-and before them those that are far from the catalog.
+and before them those that lag (`engine/ground/own_waits.py`).
 A read replica that is still being filled comes last for a while (`engine/ground/read_refusals.py`). Nodes that reads are to go
 round come behind all others (`engine/ground/avoidance.py`).
 
@@ -174,9 +174,9 @@ class CandidateRouter:
         return candidates
 
     def own_first(self, leaders: list[NodeId]) -> list[NodeId]:
-        """The same with this node first, unless its disk is full or stalled, or it is far from the catalog."""
+        """The same with this node first, unless its disk is full or stalled, or it lags."""
         own, membership = self.site.own, self.membership
-        is_unfit = membership.is_full(own) or membership.is_stalled(own) or own in membership.far_among(leaders)
+        is_unfit = membership.is_full(own) or membership.is_stalled(own) or own in membership.lagging_among(leaders)
         return leaders if is_unfit else sorted(leaders, key=lambda node: node != own)
 
     def is_everywhere(self) -> bool:
@@ -210,9 +210,9 @@ class CandidateRouter:
             else consistent_nodes(record, self.membership.partition(record.partition))
         )
         ranked = sorted(nodes, key=lambda node: leader_rank(name, node))
-        # Not for a create: the nearest node would lead them all, and draw only its own partitions.
-        if record is not None and (far := self.membership.far_among(ranked)):
-            ranked.sort(key=far.__contains__)
+        # Not for a create: the quickest node would lead them all, and draw only its own partitions.
+        if record is not None and (lagging := self.membership.lagging_among(ranked)):
+            ranked.sort(key=lagging.__contains__)
         return sorted(self.membership.ordered(ranked), key=self.membership.is_full)
 
     def _unfilled_last(self, name: RepositoryName, nodes: list[NodeId]) -> list[NodeId]:

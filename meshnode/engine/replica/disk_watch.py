@@ -18,6 +18,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.waits import ends_within
 from meshnode.config import ReplicationSettings
 from meshnode.engine.ground.activity import NodeActivity
+from meshnode.engine.ground.own_waits import Wait
 from meshnode.engine.ground.site import Site
 
 log = logging.getLogger("meshnode.engine")
@@ -37,6 +38,8 @@ class DiskWatch:
     activity: NodeActivity
     settings: ReplicationSettings
     beat: Beat
+    wait: Wait
+    """Told how long each beat takes: a disk may be slow, and work."""
 
     def start(self) -> None:
         """Begin to watch."""
@@ -46,10 +49,11 @@ class DiskWatch:
     async def _watch_forever(self) -> None:
         while True:
             beat, looks = self.beat(), 0
-            while not await ends_within(beat, self.settings.lease_ms / LOOKS_PER_LEASE / 1_000):
-                looks += 1
-                if looks == LOOKS_PER_LEASE:
-                    self._note(f"a small write takes more than {self.settings.lease_ms} ms")
+            with self.wait.timed():
+                while not await ends_within(beat, self.settings.lease_ms / LOOKS_PER_LEASE / 1_000):
+                    looks += 1
+                    if looks == LOOKS_PER_LEASE:
+                        self._note(f"a small write takes more than {self.settings.lease_ms} ms")
             if looks < LOOKS_PER_LEASE:
                 self._note(beat.result())
             await self.site.clock.sleep(BEAT_MS)

@@ -80,7 +80,7 @@ class Village:
     def is_stalled(self, _node: NodeId) -> bool:
         return False
 
-    def far_among(self, _nodes: list[NodeId]) -> tuple[()]:
+    def lagging_among(self, _nodes: list[NodeId]) -> tuple[()]:
         return ()
 
     def is_suspect(self, node: NodeId) -> bool:

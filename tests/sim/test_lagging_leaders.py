@@ -1,34 +1,41 @@
-"""A node that waits long for the catalog leaves it to nearer ones to lead writes."""
+"""A node that waits long for the catalog, or for its disk, leaves it to others to lead writes."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import random
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
+from itertools import groupby
 
 import pytest
 
 from meshnode.base.errors import CatalogUnavailable
 from meshnode.catalog.memory import CatalogCall, Moment
-from meshnode.core.keys import online_key
 from meshnode.core.record import RECENT_ROUNDS_MAX
+from meshnode.engine.ground.own_waits import Wait
 from meshnode.engine.write.lone_writers import IN_A_ROW
 from tests.sim.memory_cluster import MemoryCluster
 from tests.sim.test_cluster import NAME, play
 from tests.sim.test_lone_writers import led_by, nodes
 
-KNOWN_MS = 8_000
-"""From a change of the way until all nodes know of it."""
+KNOWN_MS = 13_000
+"""From when a node begins to lag until all know of it."""
+FORGOTTEN_MS = 35_000
 
 
 @dataclass
 class Way:
-    """From a node to the catalog."""
+    """From a node to the catalog, and to its disk."""
 
     request_ms: int = 0
     delay_ms: int = 0
     """Of answers."""
     is_in_vain: bool = False
+    disk_ms: int = 0
+
+    def beat(self) -> asyncio.Future[str]:
+        return asyncio.ensure_future(asyncio.sleep(self.disk_ms / 1_000, ""))
 
     async def hook(self, call: CatalogCall) -> None:
         if call.moment is Moment.BEFORE and self.request_ms:
@@ -47,7 +54,7 @@ def play_on_ways(story: Callable[[MemoryCluster, dict[str, Way]], Awaitable[None
         cluster.times_catalog = set(ways) - {silent}
         for name, way in ways.items():
             await cluster.crash(name)
-            cluster.hooks[name] = way.hook
+            cluster.hooks[name], cluster.beats[name] = way.hook, way.beat
             await cluster.restart(name)
         ranked = await nodes(cluster)
         await cluster.wait_until_consistent(NAME)
@@ -60,22 +67,26 @@ async def leaders(cluster: MemoryCluster, at: str) -> list[str]:
     return (await cluster.engine(at).router.leaders(NAME))[0]
 
 
-def test_all_nodes_go_round_a_far_leader_until_it_is_near_again() -> None:
+@pytest.mark.parametrize(
+    ("slow", "cause"),
+    [("delay_ms", "the catalog answers it in some 300 ms"), ("disk_ms", "its disk takes some 300 ms")],
+)
+def test_all_nodes_go_round_a_leader_for_as_long_as_it_lags(slow: str, cause: str) -> None:
     async def story(cluster: MemoryCluster, ways: dict[str, Way]) -> None:
         usual, second, third = ways
         version = cluster.engine(third).membership.version
-        ways[usual].delay_ms = 305
+        setattr(ways[usual], slow, 305)
         await cluster.clock.sleep(KNOWN_MS)
         for node in ways:
             assert await leaders(cluster, node) == [second, third, usual]
         assert cluster.engine(third).membership.version == version, "no reason for a sweep"
         assert [await led_by(cluster, usual, number) for number in range(1, IN_A_ROW + 3)] == [second] * (IN_A_ROW + 2)
         assert [len(cluster.engine(node).activity.warnings()) for node in ways] == [1, 0, 0]
-        assert "the catalog answers it in some 300 ms" in cluster.engine(usual).activity.warnings()[0]
+        assert cause in cluster.engine(usual).activity.warnings()[0]
         firsts = {(await cluster.engine(third).router.leaders(f"new/{number}"))[0][0] for number in range(20)}
         assert firsts == set(ways), "new repositories are spread as before"
-        ways[usual].delay_ms = 0
-        await cluster.clock.sleep(KNOWN_MS)
+        setattr(ways[usual], slow, 0)
+        await cluster.clock.sleep(FORGOTTEN_MS)
         assert await leaders(cluster, third) == [usual, second, third]
         assert cluster.engine(usual).activity.warnings() == []
 
@@ -86,12 +97,21 @@ def test_all_nodes_go_round_a_far_leader_until_it_is_near_again() -> None:
     ("delays_ms", "order"),
     [((35, 0, 0), (0, 1, 2)), ((200, 100, 100), (0, 1, 2)), ((400, 100, 100), (1, 2, 0)), ((100, 100, 0), (2, 0, 1))],
 )
-def test_far_is_who_waits_much_longer_than_the_nearest(delays_ms, order) -> None:
+def test_who_waits_much_longer_than_the_quickest_lags(delays_ms, order) -> None:
     async def story(cluster: MemoryCluster, ways: dict[str, Way]) -> None:
         for way, delay_ms in zip(ways.values(), delays_ms, strict=True):
             way.delay_ms = delay_ms
         await cluster.clock.sleep(KNOWN_MS)
         assert await leaders(cluster, "n1") == [list(ways)[place] for place in order]
+
+    play_on_ways(story)
+
+
+def test_a_disk_that_is_somewhat_slower_is_no_lag() -> None:
+    async def story(cluster: MemoryCluster, ways: dict[str, Way]) -> None:
+        next(iter(ways.values())).disk_ms = 95
+        await cluster.clock.sleep(KNOWN_MS)
+        assert await leaders(cluster, "n1") == list(ways)
 
     play_on_ways(story)
 
@@ -106,28 +126,34 @@ def test_a_node_that_gets_no_answer_in_time_while_its_lease_lives_on_is_gone_rou
     play_on_ways(story)
 
 
-def test_a_few_slow_answers_and_a_delay_that_wavers_are_not_told() -> None:
-    async def story(cluster: MemoryCluster, ways: dict[str, Way]) -> None:
-        usual, *_ = ways
-        for steady_ms, odd_ms in ((0, 900), (100, 130)):
-            ways[usual].delay_ms = steady_ms
-            await cluster.clock.sleep(KNOWN_MS)
-            before = await cluster.catalog.get([online_key(usual)])
-            ways[usual].delay_ms = odd_ms
-            await cluster.clock.sleep(KNOWN_MS if steady_ms else 2_500)
-            ways[usual].delay_ms = steady_ms
-            await cluster.clock.sleep(KNOWN_MS)
-            assert await cluster.catalog.get([online_key(usual)]) == before
+def figures_after(samples_ms: Iterable[int]) -> list[int]:
+    """What is told of them, one after the other."""
+    wait, figures = Wait(), [0]
+    for took_ms in samples_ms:
+        wait.note(took_ms)
+        figures.append(wait.ms)
+    return [figure for figure, _ in groupby(figures)]
 
-    play_on_ways(story)
+
+def test_only_a_change_that_lasts_is_told() -> None:
+    assert figures_after([900] * 4 + [0] + [900] * 4) == [0]
+    assert figures_after([100] * 5 + [160] * 50 + [60] * 50) == [0, 100]
+    assert figures_after([100] * 5 + [0] * 29) == [0, 100]
+    assert figures_after([100] * 5 + [0, 0, 900] * 10) == [0, 100, 0]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_times_that_vary_by_chance_are_told_less_than_once_a_minute(seed: int) -> None:
+    chance = random.Random(seed)
+    assert len(figures_after(chance.randrange(0, 300, 10) for _ in range(3_600))) < 60
 
 
 def test_nobody_is_gone_round_while_one_node_does_not_tell() -> None:
     async def story(cluster: MemoryCluster, ways: dict[str, Way]) -> None:
         ways["n2"].delay_ms = 300
         await cluster.clock.sleep(KNOWN_MS)
-        assert cluster.engine("n3").membership.online()["n2"].catalog_ms >= 290
-        assert not cluster.engine("n3").membership.far_among(ways)
+        assert cluster.engine("n3").membership.online()["n2"].waits_ms >= 290
+        assert not cluster.engine("n3").membership.lagging_among(ways)
 
     play_on_ways(story, silent="n1")
 
