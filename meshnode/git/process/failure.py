@@ -22,10 +22,12 @@ _ENDED: Final = (signal.SIGKILL, signal.SIGTERM)
 """What a kernel without memory sends, and a service manager. A crash may come of damage: a bad sector ends git by SIGBUS."""
 _CHILD_ENDED = re.compile(rf"^error: \S+ died of signal ({signal.SIGKILL:d}|{signal.SIGTERM:d})$", re.MULTILINE)
 _LACK = re.compile(
-    r"^(?:fatal|error): (?:unable to|cannot|could not|mmap failed).*: "
-    r"(Cannot allocate memory|Resource temporarily unavailable|Too many open files(?: in system)?)$",
+    r"^(?:fatal|error): (?:(?:unable to|cannot|could not|mmap failed|packfile ).*: |\w+: )?"
+    r"(Cannot allocate memory|Resource temporarily unavailable|Too many open files(?: in system)?|out of memory"
+    r"|Out of memory, \w+ failed(?: \(tried to allocate \d{1,9} bytes\))?)$",
     re.MULTILINE,
 )
+"""Not a wish for a gigabyte or more: that may be a size that is damaged, or made up."""
 
 
 def hindrance_of(command: str, returncode: int, stderr: str) -> Hindered | None:

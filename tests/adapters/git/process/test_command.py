@@ -16,7 +16,7 @@ import pytest
 
 from meshnode.base.errors import DeadlineExceeded, Hindered, MeshError, Overloaded
 from meshnode.git.process.command import Completed, GitCommands
-from meshnode.git.process.failure import failure_of
+from meshnode.git.process.failure import failure_of, hindrance_of
 from meshnode.git.process.running import STDERR_TAIL_BYTES, GitProcess
 from tests.adapters.git.conftest import Run
 from tests.adapters.git.processes import children
@@ -123,6 +123,23 @@ async def test_a_git_that_the_machine_hinders_gives_no_verdict(script, fact) -> 
     with pytest.raises(Hindered) as failed:
         await GitCommands().run(shell(script), git_dir=None)
     assert failed.value.fields.items() >= (fact or {}).items()
+
+
+@pytest.mark.parametrize(
+    ("words", "is_lack"),
+    [
+        (
+            "packfile a.pack cannot be mapped, check sys.vm.max_map_count and/or RLIMIT_DATA: Cannot allocate memory",
+            True,
+        ),
+        ("Out of memory, calloc failed", True),
+        ("Out of memory, malloc failed (tried to allocate 65537 bytes)", True),
+        ("inflate: out of memory", True),
+        ("Out of memory, malloc failed (tried to allocate 4611686018427387905 bytes)", False),
+    ],
+)
+def test_memory_that_git_does_not_get_is_the_machines_fault_unless_it_is_absurdly_much(words, is_lack) -> None:
+    assert (hindrance_of("fsck", 128, f"fatal: {words}\n") is not None) == is_lack
 
 
 @pytest.mark.parametrize(
