@@ -132,6 +132,8 @@ def error_from_call(failed: CallFailed, node: NodeId) -> MeshError:
     facts: dict[str, Fact] = {"node": node, "code": failed.code.name, "detail": _bounded(failed.detail, _FACT_MAX)}
     if was_never_sent(failed.code, failed.detail):
         facts["is_untouched"] = True
+    if failed.code is grpc.StatusCode.UNAUTHENTICATED:  # whoever is not believed gets no signed answer
+        return PeerUnavailable("node did not answer; it may not believe the caller: compare clocks and keys", **facts)
     return PeerUnavailable("node did not answer", **facts)
 
 

@@ -136,6 +136,14 @@ def test_call_without_a_verified_answer_is_peer_unavailable_whatever_it_says() -
     assert not promises_nothing_written(error)
 
 
+def test_call_that_was_not_believed_says_what_to_compare_and_promises_nothing() -> None:
+    error = error_from_call(CallFailed(grpc.StatusCode.UNAUTHENTICATED, "token is expired", {}, was_answered=False), N2)
+    assert type(error) is PeerUnavailable
+    assert error.message.startswith("node did not answer")
+    assert "clocks" in error.message
+    assert not promises_nothing_written(error)
+
+
 def test_call_that_was_never_sent_promises_that_nothing_was_written() -> None:
     failed = CallFailed(
         grpc.StatusCode.UNAVAILABLE, "failed to connect to all addresses; last error: x", {}, was_answered=False
