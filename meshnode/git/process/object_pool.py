@@ -28,11 +28,16 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_batch import ObjectBatch, is_name, portions_of
 from meshnode.git.process.object_cache import Birth, ObjectCache, Source, birth_of
 from meshnode.git.process.queries import CHUNK_BYTES, PLAIN
+from meshnode.git.process.turns import Turns
 from meshnode.ports import NOTHING_AHEAD, Ahead, BegunLookUp, ObjectInfo, RawObject
 
 IDLE_MAX: Final = 48
 """Idle processes a node keeps; each maps the packs it read and holds a few MB of its own. With more repositories at work than
 these, a push that edits an old file starts one."""
+AT_ONCE: Final = 4
+"""Questions about one replica that are asked at once: a crowd would start a process each, and most would be ended again."""
+TURN_MS: Final = 200
+"""A question that takes longer lets the next one start a process."""
 LIFETIME_MS: Final = 600_000
 STREAM_MS: Final = 3_600_000
 """Longest time for one long content: whoever takes it may have a slow line."""
@@ -52,6 +57,7 @@ class ObjectPool:
         self._idle_max = idle_max
         self._idle: OrderedDict[ObjectBatch, ReplicaKey] = OrderedDict()
         self._cache = ObjectCache()
+        self._turns = Turns(at_once=AT_ONCE, turn_ms=TURN_MS)
 
     async def close(self) -> None:
         """End the idle processes. Idempotent."""
@@ -69,7 +75,7 @@ class ObjectPool:
             return found
         unknown = list(dict.fromkeys(name for name, info in zip(names, found, strict=True) if info is None))
         answers: dict[str, ObjectInfo | None] = {}
-        async with self._batch(source) as batch:
+        async with self._turns.take(key), self._batch(source) as batch:
             *portions, last = portions_of(unknown)
             for asked in portions:
                 await batch.ask(("info", name) for name in asked)
@@ -143,7 +149,7 @@ class ObjectPool:
         if None in found and room >= 0:
             times = Counter([name for name, raw in zip(names, found, strict=True) if raw is None])
             answers: dict[str, RawObject] = {}
-            async with self._batch(source) as batch:
+            async with self._turns.take(key), self._batch(source) as batch:
                 for asked in portions_of(list(times)):
                     await batch.ask(("contents", name) for name in asked)
                     for name in asked:

@@ -19,6 +19,7 @@ from meshnode.base.ids import HEAD, ObjectId, PartitionId, RefName, RefValue, Re
 from meshnode.base.paths import TreePath
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.layout import Layout
+from meshnode.git.process import object_pool
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import AHEAD_BYTES_MAX, IDLE_MAX, ObjectPool
 from meshnode.git.read.revisions import GitRevisions
@@ -298,6 +299,16 @@ async def test_idle_processes_are_few(tmp_path: Path) -> None:
         oid = disk.id_of("main")
         await asyncio.gather(*(disk.pool.look_up(KEY, [oid]) for _ in range(6)))
         assert 1 <= len(children()) <= 2
+
+
+async def test_a_crowd_of_questions_shares_a_few_processes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(object_pool, "TURN_MS", 600_000)
+    async with opened(tmp_path) as disk:
+        absent = [f"{number:040x}" for number in range(1, 21)]
+        asked = [disk.pool.look_up(KEY, [oid]) for oid in absent]
+        asked += [disk.pool.read(KEY, [oid], bytes_max=100) for oid in absent]
+        assert await asyncio.gather(*asked) == [[None]] * 40
+        assert len(children()) == object_pool.AT_ONCE
 
 
 async def test_what_is_asked_ahead_is_known_when_it_is_asked_for(tmp_path: Path) -> None:
