@@ -32,7 +32,7 @@ from meshnode.ports import Compare, Delete, Entry, Put, WatchEvent
 _ANY_KEY: Final = "-"
 """Any key that the user may read; there need not be one."""
 _TXN: Final = Method("/etcdserverpb.KV/Txn", pb.TxnResponse)
-_HEALTH: Final = Method("/grpc.health.v1.Health/Check", Empty)
+_HEALTH: Final = Method("/grpc.health.v1.Health/Check", Empty, is_optional=True)
 """Any read waits while etcd syncs its database, a serializable one too; so does the renewal of a lease."""
 _LEASE_GRANT: Final = Method("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantResponse)
 _LEASE_REVOKE: Final = Method("/etcdserverpb.Lease/LeaseRevoke", pb.LeaseRevokeResponse)

@@ -72,6 +72,8 @@ class Method(Generic[Answer]):
 
     path: str
     answer: type[Answer]
+    is_optional: bool = False
+    """Whether a server that does not know it, such as a proxy, has answered by saying so."""
 
 
 _AUTHENTICATE: Final = Method("/etcdserverpb.Auth/Authenticate", pb.AuthenticateResponse)
@@ -269,6 +271,10 @@ class EtcdMembers:
             member.unary[method.path] = call
         try:
             result: Answer = await call(request, timeout=timeout_s, metadata=metadata)
+        except grpc.aio.AioRpcError as error:
+            if method.is_optional and error.code() is grpc.StatusCode.UNIMPLEMENTED:
+                return method.answer()
+            raise
         except asyncio.CancelledError as error:
             if _is_cancelling():
                 raise

@@ -237,6 +237,12 @@ async def test_an_etcd_is_waited_for_that_takes_long_to_check_the_password(passw
         assert await catalog.get(["a"]) == [None]
 
 
+async def test_a_member_that_knows_no_health_checks_has_answered_a_ping_all_the_same() -> None:
+    async with FakeEtcd({}) as member, connected(member) as catalog:
+        await catalog.ping()
+        assert not catalog._members._members[0].suspect_until_s
+
+
 async def test_every_request_asks_for_a_member_with_a_leader() -> None:
     async with FakeEtcd({TXN: [READ]}) as member, connected(member) as catalog:
         await catalog.get(["a"])
