@@ -302,6 +302,13 @@ async def test_idle_processes_are_few(tmp_path: Path) -> None:
 
 
 async def test_a_crowd_of_questions_shares_a_few_processes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ask = object_pool.ObjectBatch.ask
+
+    async def ask_and_let_others_go(batch, commands) -> None:
+        await ask(batch, commands)
+        await asyncio.sleep(0)  # else a quick git answers each before the next has asked
+
+    monkeypatch.setattr(object_pool.ObjectBatch, "ask", ask_and_let_others_go)
     monkeypatch.setattr(object_pool, "TURN_MS", 600_000)
     async with opened(tmp_path) as disk:
         absent = [f"{number:040x}" for number in range(1, 21)]
