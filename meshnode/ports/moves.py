@@ -68,7 +68,7 @@ class Moves(Protocol):
 
         Raises:
             InvalidRequest: fewer nodes than that can have replicas, or the factor is not 1 to 9.
-            NotFound: no such partition. Fenced: somebody else changed it meanwhile.
+            NotFound: no such partition. Fenced: others changed it all the time.
         """
         ...
 
@@ -77,7 +77,7 @@ class Moves(Protocol):
 
         Raises:
             InvalidRequest: partitions would be left without enough nodes; fields `partitions` and `reason` name them.
-            NotFound: no such node. Fenced: its entry changed meanwhile.
+            NotFound: no such node. Fenced: others changed its entry all the time.
         """
         ...
 

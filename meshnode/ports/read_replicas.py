@@ -20,6 +20,6 @@ class ReadReplicas(Protocol):
         Raises:
             InvalidRequest: more than there can be, or a node that can have none.
             RepositoryNotFound, NotFound: no such repository or partition.
-            Fenced: somebody else changed the partition meanwhile.
+            Fenced: others changed the partition all the time.
         """
         ...

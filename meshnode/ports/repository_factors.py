@@ -29,7 +29,7 @@ class RepositoryFactors(Protocol):
             RepositoryNotFound.
             InvalidRequest: fewer nodes than that can have replicas; not 0 to 9; its fork family is too large to get a
                 partition of its own.
-            Fenced: somebody else changed the partition, or wrote to the repository all the time; ask again.
+            Fenced: others changed the partition, or wrote to the repository, all the time; ask again.
             OutcomeUnknown: the family may live in a partition of its own now, or not.
         """
         ...

@@ -11,6 +11,7 @@ import pytest
 
 from meshnode.base.errors import (
     Draining,
+    Fenced,
     InvalidRequest,
     MeshError,
     NotFound,
@@ -23,7 +24,7 @@ from meshnode.catalog.memory import CatalogCall, FaultHook, Moment
 from meshnode.core import keys
 from meshnode.core.nodes import NodeState
 from meshnode.core.partition import Partition
-from meshnode.ports import Consistency
+from meshnode.ports import Consistency, Put
 from tests.sim.memory_cluster import PARTITIONS, MemoryCluster
 from tests.sim.moves import Clients, Watcher, fail_disk
 from tests.sim.virtual_time import run_virtual
@@ -282,6 +283,69 @@ def test_an_order_whose_outcome_is_not_known_says_so() -> None:
         catalog.hook = None  # type: ignore[attr-defined]
         assert (await cluster.partition(PartitionId(0))).factor == 5
         await engine.moves.pause(is_paused=False)
+
+    play(story)
+
+
+def overtaking(cluster: MemoryCluster, prefix: str, times: int) -> FaultHook:
+    """Somebody writes a key under `prefix` just before the order does, so many times."""
+    left = iter(range(times))
+
+    async def hook(call: CatalogCall) -> None:
+        key = next((one for one in call.keys if one.startswith(prefix)), None)
+        if call.operation == "transact" and call.moment is Moment.BEFORE and key and next(left, None) is not None:
+            (entry,) = await cluster.catalog.get([key])
+            await cluster.catalog.transact([], [Put(key, entry.value)])
+
+    return hook
+
+
+ORDERS = {
+    "a partition's factor": (keys.PARTITIONS, lambda engine: engine.moves.set_factor(5, PartitionId(0))),
+    "the cluster's factor": (keys.CLUSTER, lambda engine: engine.moves.set_factor(5, None)),
+    "a node's state": (keys.NODES, lambda engine: engine.moves.set_state(N5, NodeState.DISABLED)),
+    "read replicas": (
+        keys.PARTITIONS,
+        lambda engine: engine.read_replicas.set_read_replicas(PartitionId(0), count=1, nodes=()),
+    ),
+    "a rebalance": (keys.PARTITIONS, lambda engine: engine.moves.rebalance(is_dry_run=False)),
+}
+
+
+@pytest.mark.parametrize("name", ORDERS)
+def test_an_order_that_is_overtaken_is_carried_out_and_refused_only_where_that_never_ends(name: str) -> None:
+    prefix, order = ORDERS[name]
+
+    async def story(cluster: MemoryCluster, _watcher: Watcher, _clients: Clients) -> None:
+        engine = cluster.engine("n2")
+        await engine.moves.pause(is_paused=True)
+
+        async def stored() -> list[bytes]:
+            return [entry.value for entry in await cluster.catalog.range(prefix)]
+
+        await cluster.clock.sleep(5_000)
+        before = await stored()
+        engine.world.catalog.hook = overtaking(cluster, prefix, 10_000)
+        with pytest.raises(Fenced, match="changed meanwhile"):
+            await order(engine)
+        assert await stored() == before
+        engine.world.catalog.hook = overtaking(cluster, prefix, 3)
+        await order(engine)
+        assert await stored() != before
+
+    play(story)
+
+
+def test_a_rebalance_that_is_overtaken_in_part_tells_every_move_that_it_ordered() -> None:
+    async def story(cluster: MemoryCluster, _watcher: Watcher, _clients: Clients) -> None:
+        engine = cluster.engine("n2")
+        await engine.moves.pause(is_paused=True)
+        engine.world.catalog.hook = overtaking(cluster, keys.PARTITIONS, 1)
+        plan = await engine.moves.rebalance(is_dry_run=False)
+        wanted = {one.partition: set(one.target) - set(one.replicas) for one in await placed(cluster) if one.target}
+        assert len(wanted) > 1
+        assert {move.partition: set(move.entering) for move in plan.moves} == wanted
+        assert (await engine.moves.rebalance(is_dry_run=True)).moves == ()
 
     play(story)
 

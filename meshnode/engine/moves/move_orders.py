@@ -26,6 +26,7 @@ from meshnode.core.targets import Cluster, blockers_of_removal, partition_sizes,
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.survey import read_partitions
 from meshnode.engine.moves.mover import ClusterAt, Mover
+from meshnode.engine.moves.overtaken import again_if_overtaken
 from meshnode.ports import Catalog, Clock, Compare, MoveOverview, MovePlan, PlannedMove, Put
 
 log = logging.getLogger("meshnode.engine")
@@ -64,15 +65,23 @@ class MoveOrders:
 
     async def rebalance(self, *, is_dry_run: bool) -> MovePlan:
         """Spread replicas evenly, or only say what that would move."""
+        ordered: dict[PartitionId, PlannedMove] = {}
+        return await again_if_overtaken(lambda: self._rebalance(ordered, is_dry_run=is_dry_run))
+
+    async def _rebalance(self, ordered: dict[PartitionId, PlannedMove], *, is_dry_run: bool) -> MovePlan:
+        """Plan what is left to do; `ordered` holds what earlier tries wrote, and gets what this one does."""
         now = await self.mover.read(is_order=True)
         plan = plan_targets(now.cluster, is_balancing=True)
+        written = set(plan.targets) if is_dry_run else await self.mover.set_targets(now, plan.targets)
+        ordered.update({move.partition: move for move in _planned(now, plan.targets) if move.partition in written})
+        if left := len(plan.targets) - len(written):
+            raise Fenced(
+                "some partitions changed meanwhile; ask again", ordered=len(ordered), planned=len(ordered) + left
+            )
         if not is_dry_run:
-            written = await self.mover.set_targets(now, plan.targets)
-            log.info("rebalance_ordered", extra={"partitions": written})
-            if written < len(plan.targets):
-                raise Fenced("some partitions changed meanwhile; ask again", ordered=written, planned=len(plan.targets))
+            log.info("rebalance_ordered", extra={"partitions": len(ordered)})
         return MovePlan(
-            moves=_planned(now, plan.targets),
+            moves=tuple(move for _, move in sorted(ordered.items())),
             blocked=_lines(plan.blocked),
             warnings=(*_silence(now.cluster), *zone_warnings(_after(now.cluster, plan.targets))),
         )
@@ -86,11 +95,10 @@ class MoveOrders:
         """Want other numbers of replicas."""
         if factor == 0 and partition is None:
             raise InvalidRequest("replication factor must be 1 to 9", factor=factor)
-        now = await self.check_factor(factor)
         if partition is None:
-            await self._set_cluster_factor(factor)
+            await again_if_overtaken(lambda: self._set_cluster_factor(factor))
         else:
-            await self._set_partition_factor(now, partition, factor)
+            await again_if_overtaken(lambda: self._set_partition_factor(partition, factor))
         log.info("factor_ordered", extra={"factor": factor, "partition": partition})
         return await self.warnings(factor)
 
@@ -122,6 +130,9 @@ class MoveOrders:
 
     async def set_state(self, node: NodeId, state: NodeState) -> Node:
         """Want another state for a node."""
+        return await again_if_overtaken(lambda: self._set_state(node, state))
+
+    async def _set_state(self, node: NodeId, state: NodeState) -> Node:
         now = await self.mover.read(is_order=True)
         blockers = blockers_of_rest(now.cluster, node, state)
         if state is NodeState.DELETING:
@@ -142,6 +153,7 @@ class MoveOrders:
         return [partition for partition, _ in await read_partitions(self.catalog)]
 
     async def _set_cluster_factor(self, factor: int) -> None:
+        await self.check_factor(factor)
         (entry,) = await self.catalog.get([CLUSTER])
         if entry is None:
             raise NotFound("the catalog holds no cluster")
@@ -150,7 +162,8 @@ class MoveOrders:
         if done is None:
             raise Fenced("the cluster's settings changed meanwhile; ask again")
 
-    async def _set_partition_factor(self, now: ClusterAt, number: PartitionId, factor: int) -> None:
+    async def _set_partition_factor(self, number: PartitionId, factor: int) -> None:
+        now = await self.check_factor(factor)
         partition = next((one for one in now.cluster.partitions if one.partition == number), None)
         if partition is None:
             raise NotFound("no such partition", partition=number)

@@ -15,6 +15,7 @@ import logging
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field
+from itertools import compress
 from typing import Any, Final
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, OutcomeUnknown
@@ -237,15 +238,15 @@ class Mover:
             stalled=stalled,
         )
 
-    async def set_targets(self, now: ClusterAt, targets: dict[PartitionId, tuple[NodeId, ...]]) -> int:
-        """Write a plan's targets; how many took effect. A partition that changed meanwhile keeps what it has."""
-        changes: list[Coroutine[Any, Any, bool]] = []
+    async def set_targets(self, now: ClusterAt, targets: dict[PartitionId, tuple[NodeId, ...]]) -> set[PartitionId]:
+        """Write a plan's targets; those that took effect. A partition that changed meanwhile keeps what it has."""
+        changes: dict[PartitionId, Coroutine[Any, Any, bool]] = {}
         for partition in sorted(now.cluster.partitions, key=lambda one: one.partition):
             number = partition.partition
             wanted = partition_with_target(partition, targets[number]) if number in targets else partition
             if wanted != partition:
-                changes.append(self.steps.set_target(partition, now.revisions[number], wanted))
-        return sum(await self._do_all(changes, is_order=True))
+                changes[number] = self.steps.set_target(partition, now.revisions[number], wanted)
+        return set(compress(changes, await self._do_all(list(changes.values()), is_order=True)))
 
     async def _do_all(self, steps: Sequence[Coroutine[Any, Any, bool]], *, is_order: bool) -> list[bool]:
         """Take steps of different partitions, some at once; whether each took effect.

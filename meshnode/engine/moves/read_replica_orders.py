@@ -24,6 +24,7 @@ from meshnode.core.read_replicas import (
 from meshnode.engine.ground.membership import ClusterMembership, hear_of_write
 from meshnode.engine.ground.records import Records
 from meshnode.engine.moves.mover import Mover
+from meshnode.engine.moves.overtaken import again_if_overtaken
 
 log = logging.getLogger("meshnode.engine")
 
@@ -40,6 +41,9 @@ class ReadReplicaOrders:
         self, place: RepositoryName | PartitionId, *, count: int | None, nodes: Sequence[NodeId]
     ) -> Partition:
         """Want `count` read replicas, or with None those of `nodes`, for a partition or a repository's partition."""
+        return await again_if_overtaken(lambda: self._set(place, count, nodes))
+
+    async def _set(self, place: RepositoryName | PartitionId, count: int | None, nodes: Sequence[NodeId]) -> Partition:
         number = place if isinstance(place, int) else (await self.records.find(place)).partition
         now = await self.mover.read(is_order=True)
         partition = next((one for one in now.cluster.partitions if one.partition == number), None)
