@@ -32,8 +32,7 @@ from meshnode.git.process.turns import Turns
 from meshnode.ports import NOTHING_AHEAD, Ahead, BegunLookUp, ObjectInfo, RawObject
 
 IDLE_MAX: Final = 48
-"""Idle processes a node keeps; each maps the packs it read and holds a few MB of its own. With more repositories at work than
-these, a push that edits an old file starts one."""
+"""Idle processes a node keeps; each maps the packs it read and holds a few MB of its own."""
 AT_ONCE: Final = 12
 """Questions about one replica that are asked at once: a crowd would start a process each, and most would be ended again."""
 TURN_MS: Final = 200

@@ -8,10 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 
 from meshnode.core.upkeep import PackFacts
+from meshnode.git.disk.durable import Place
 from meshnode.git.replica.pack_names import HEAD_BYTES, count_in
 
 
-def files_in(directory: Path) -> set[str]:
+def files_in(directory: Place) -> set[str]:
     """The names in a directory; none where it is not there."""
     try:
         return set(os.listdir(directory))

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 from meshnode.base.errors import Corrupt, TooLarge
 from meshnode.base.ids import ObjectId
 from meshnode.git.disk.durable import Place
+from meshnode.git.disk.file_bytes import Sliceable
 
 KINDS: Final = {1: "commit", 2: "tree", 3: "blob", 4: "tag"}
 OFS_DELTA: Final = 6
@@ -46,6 +47,10 @@ _DELTA_BITS: Final = 0x60
 _IS_DELTA: Final = bytes(first & _DELTA_BITS == _DELTA_BITS for first in range(256))
 _CHAIN_MAX: Final = 10_000
 """Longest chain of deltas that is followed: git makes none beyond 4,095, so a longer one is a loop."""
+BRIEF_DELTAS_MAX: Final = 50
+"""As long as git makes chains unless it is told otherwise."""
+BRIEF_DELTA_BYTES_MAX: Final = 32 << 10
+"""Of one chain: at worst 16,000 instructions, some 15 ms."""
 
 
 class Entry(NamedTuple):
@@ -63,13 +68,13 @@ class Entry(NamedTuple):
 class PackFile:
     """A complete pack and its index."""
 
-    def __init__(self, pack: mmap.mmap | bytes, index: mmap.mmap | bytes, hash_bytes: int) -> None:
+    def __init__(self, pack: Sliceable, index: Sliceable, hash_bytes: int) -> None:
         self._pack = pack
         self._index = index
         self._hash_bytes = hash_bytes
         self.end: Final = len(pack) - hash_bytes
         """Where the last entry ends."""
-        self.count: Final[int] = struct.unpack_from(">I", index, _FANOUT + 255 * 4)[0]
+        self.count: Final = _number_at(index, _FANOUT + 255 * 4)
         if len(index) < _NAMES + self.count * (hash_bytes + 8) + 2 * hash_bytes:
             raise Corrupt("pack index is cut short", bytes=len(index))
 
@@ -88,8 +93,19 @@ class PackFile:
         entries = self._chain(oid)
         if not entries:
             raise Corrupt("pack lacks an object", oid=oid)
-        data = self._inflate(entries.pop(), bytes_max)
-        for delta in reversed(entries):
+        return self._make(entries, bytes_max)
+
+    def read_briefly(self, oid: ObjectId, *, bytes_max: int) -> tuple[str, bytes] | None:
+        """Kind and content of an object; None where it is not here. Raises as `read`, also for many or long deltas."""
+        entries = self._chain(oid, BRIEF_DELTAS_MAX + 1)
+        if sum([delta.size for delta in entries[:-1]]) > BRIEF_DELTA_BYTES_MAX:
+            raise TooLarge("deltas are too long to be applied here", bytes_max=BRIEF_DELTA_BYTES_MAX)
+        return (KINDS[entries[-1].kind], self._make(entries, bytes_max)) if entries else None
+
+    def _make(self, entries: list[Entry], bytes_max: int) -> bytes:
+        """The first object of a chain."""
+        data = self._inflate(entries[-1], bytes_max)
+        for delta in reversed(entries[:-1]):
             data = apply_delta(data, self._inflate(delta, bytes_max), bytes_max=bytes_max)
         return data
 
@@ -103,20 +119,23 @@ class PackFile:
 
     def starts(self) -> tuple[int, ...]:
         """Where the entries of a small pack begin, in the order of its index."""
-        return struct.unpack_from(f">{self.count}I", self._index, _NAMES + self.count * (self._hash_bytes + 4))
+        return struct.unpack(f">{self.count}I", self._column(self._hash_bytes + 4, 4))
 
     def checksums(self) -> tuple[int, ...]:
         """Those of a small pack's entries, in the order of its index."""
-        return struct.unpack_from(f">{self.count}I", self._index, _NAMES + self.count * self._hash_bytes)
+        return struct.unpack(f">{self.count}I", self._column(self._hash_bytes, 4))
 
     def names(self) -> tuple[bytes, ...]:
         """The raw ids of a small pack's objects, in the order of its index."""
-        return struct.unpack_from(f"{self._hash_bytes}s" * self.count, self._index, _NAMES)
+        return struct.unpack(f"{self._hash_bytes}s" * self.count, self._column(0, self._hash_bytes))
+
+    def _column(self, before: int, width: int) -> bytes:
+        """A table of the index with so many bytes an object, behind tables with `before` in all."""
+        return self._index[_NAMES + self.count * before : _NAMES + self.count * (before + width)]
 
     def offsets(self) -> array[int]:
         """Where the entries begin, in order."""
-        start = _NAMES + self.count * (self._hash_bytes + 4)
-        told = array("I", self._index[start : start + 4 * self.count])
+        told = array("I", self._column(self._hash_bytes + 4, 4))
         if sys.byteorder == "little":
             told.byteswap()
         near: defaultdict[int, array[int]] = defaultdict(partial(array, "Q"))
@@ -133,8 +152,8 @@ class PackFile:
 
         Raises Corrupt: one is not what the index says.
         """
-        length, count, index, pack = self._hash_bytes, self.count, self._index, self._pack
-        told = struct.unpack_from(f">{2 * count}I", index, _NAMES + count * length)
+        length, count, pack = self._hash_bytes, self.count, self._pack
+        told = struct.unpack(f">{2 * count}I", self._column(length, 8))
         if not count:
             return {}
         starts, checksums, names = zip(*sorted(zip(told[count:], told, self.names(), strict=False)), strict=True)
@@ -167,11 +186,11 @@ class PackFile:
                 found[number] = bisect_left(offsets, base)
         return found
 
-    def _chain(self, oid: ObjectId) -> list[Entry]:
+    def _chain(self, oid: ObjectId, length_max: int = _CHAIN_MAX) -> list[Entry]:
         """The entry of an object, and of what it is a delta on, down to a whole one; nothing where one is not here."""
         offset = self._offset_of(bytes.fromhex(oid))
         entries: list[Entry] = []
-        while offset is not None and len(entries) < _CHAIN_MAX:
+        while offset is not None and len(entries) < length_max:
             entries.append(self.entry_at(offset))
             if entries[-1].kind in KINDS:
                 return entries
@@ -192,6 +211,8 @@ class PackFile:
         byte = self._pack[offset]
         kind, size, shift = byte >> 4 & 7, byte & 15, 4
         while byte & 0x80:
+            if shift > SIZE_BITS_MAX:
+                raise Corrupt("pack has a damaged entry", offset=start)
             offset += 1
             byte = self._pack[offset]
             size |= (byte & 0x7F) << shift
@@ -233,8 +254,8 @@ class PackFile:
 
     def _offset_of(self, name: bytes) -> int | None:
         length = self._hash_bytes
-        low = 0 if name[0] == 0 else struct.unpack_from(">I", self._index, _FANOUT + 4 * (name[0] - 1))[0]
-        high = struct.unpack_from(">I", self._index, _FANOUT + 4 * name[0])[0]
+        low = 0 if name[0] == 0 else _number_at(self._index, _FANOUT + 4 * (name[0] - 1))
+        high = _number_at(self._index, _FANOUT + 4 * name[0])
         while low < high:
             middle = (low + high) // 2
             found = self._index[_NAMES + middle * length : _NAMES + (middle + 1) * length]
@@ -248,11 +269,16 @@ class PackFile:
 
     def _offset_at(self, number: int) -> int:
         offsets = _NAMES + self.count * (self._hash_bytes + 4)
-        offset: int = struct.unpack_from(">I", self._index, offsets + 4 * number)[0]
+        offset = _number_at(self._index, offsets + 4 * number)
         if offset >> 31:
             large = offsets + 4 * self.count + 8 * (offset & 0x7FFFFFFF)
-            offset = struct.unpack_from(">Q", self._index, large)[0]
+            offset = _number_at(self._index, large) << 32 | _number_at(self._index, large + 4)
         return offset
+
+
+def _number_at(data: Sliceable, place: int) -> int:
+    number: int = struct.unpack(">I", data[place : place + 4])[0]
+    return number
 
 
 def apply_delta(base: bytes, delta: bytes, *, bytes_max: int) -> bytes:
@@ -331,7 +357,7 @@ def open_pack(pack: Place, index: Place, hash_bytes: int) -> Iterator[PackFile]:
 class open_pack_of:  # noqa: N801 - used as a function is, a dozen times for a write
     """`open_pack` of what the two files hold."""
 
-    def __init__(self, pack: mmap.mmap | bytes, index: mmap.mmap | bytes, hash_bytes: int) -> None:
+    def __init__(self, pack: Sliceable, index: Sliceable, hash_bytes: int) -> None:
         self._files = pack, index, hash_bytes
 
     def __enter__(self) -> PackFile:

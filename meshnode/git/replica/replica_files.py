@@ -42,6 +42,7 @@ from meshnode.git.replica.recent_rounds import RecentRounds
 from meshnode.git.replica.request_keys import RequestKeys
 from meshnode.git.replica.snapshot import SNAPSHOTS_MAX, SnapshotCache, snapshot_after, snapshot_of
 from meshnode.git.replica.state import decode_state, in_journal_order, state_after
+from meshnode.git.replica.stored_objects import StoredObjects
 from meshnode.git.replica.stores import Step
 from meshnode.git.replica.transaction import read_disk
 from meshnode.ports import RefsSnapshot, ReplicaState, WholePack
@@ -75,6 +76,7 @@ class ReplicaFiles:
         self.commands = commands
         self.step = step
         self.snapshots = SnapshotCache()
+        self.stored = StoredObjects(self.layout)
         self.request_keys = RequestKeys()
         self.recent_rounds = RecentRounds(replication)
         self.upkept: list[ReplicaKey] = []

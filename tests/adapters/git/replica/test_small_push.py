@@ -20,13 +20,14 @@ from meshnode.core.round import Round, WriteKind
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
-from meshnode.git.replica import pack_parser, small_room
+from meshnode.git.replica import pack_parser, small_push, small_room, stored_objects
 from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, PACK_BYTES_MAX, UNOPENED_MAX, ForeignBases
 from meshnode.git.replica.in_memory_connectivity import ANCESTORS_MAX
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, LONG_BYTES_MAX, format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import KINDS
 from meshnode.git.replica.store import open_stores
+from meshnode.git.replica.stored_objects import OFTEN
 from meshnode.git.replica.stores import Stores
 from meshnode.ports import SmallPush
 from tests.adapters.git.sample import git
@@ -80,6 +81,11 @@ async def replica(tmp_path: Path) -> AsyncIterator[Replica]:
     await made.write(WriteKind.CREATE, {HEAD: symbolic(MAIN), MAIN: tip}, brought)
     yield made
     await objects.close()
+
+
+def unreadable(error: Exception):
+    """Only what is in memory can be had."""
+    return patch.object(small_push, "read_applied", side_effect=error)
 
 
 async def test_a_plain_push_needs_no_git_and_knows_its_ancestors(replica: Replica) -> None:
@@ -263,10 +269,10 @@ async def vote_on_foreign(replica: Replica, parent: GitObject, text: bytes) -> t
 
 
 async def is_checked_in_memory(replica: Replica, tip: GitObject, root: GitObject, text: bytes) -> bool:
-    """Whether a push of deltas on such a round, whose file has `text`, is checked without a question to git."""
+    """Whether a push of deltas on such a round, whose file has `text`, is checked without a look at the replica's packs."""
     edited = make_file(text + b", edited")
     after = make_tree({**FILES, "a": edited})
-    with patch.object(replica.objects, "read", side_effect=MeshError("git was asked")):
+    with unreadable(MeshError("the disk was asked")):
         push = await replica.read(
             make_commit(tip.oid, "next", after), Delta(root, after), Delta(make_file(text), edited)
         )
@@ -319,6 +325,26 @@ async def read_edit(replica: Replica) -> tuple[SmallPush, GitObject, GitObject]:
     return push, edited, added
 
 
+async def test_what_a_push_stands_on_is_read_without_git_until_the_replica_is_asked_often(replica: Replica) -> None:
+    files = {f"{number}": make_file(b"file %d" % number) for number in range(OFTEN)}
+    root = make_tree({**FILES, **files})
+    tip = make_commit(FIRST.oid, "many", root)
+    await replica.write(WriteKind.UPDATE, {MAIN: ObjectId(tip.oid)}, [tip, root, *files.values()])
+    by_git = []
+    for name, file in files.items():
+        edited = make_file(file.body + b", edited")
+        after = make_tree({**FILES, **files, name: edited})
+        with patch.object(replica.objects, "read", wraps=replica.objects.read) as read:
+            assert await replica.read(make_commit(tip.oid, "edit", after), after, Delta(file, edited)) is not None
+        by_git.append(read.called)
+    assert by_git == [False] * (OFTEN - 2) + [True] * 2, "the first push has asked for its parent and its tree too"
+
+
+async def test_what_is_not_found_in_the_packs_of_a_rare_replica_is_asked_of_git(replica: Replica) -> None:
+    with patch.object(stored_objects, "PACKS_MAX", 0):
+        await read_edit(replica)
+
+
 async def test_a_file_that_came_as_a_delta_stays_in_memory_for_its_next_edit(replica: Replica) -> None:
     push, edited, added = await read_edit(replica)
     recall = replica.objects.memory(KEY)
@@ -356,7 +382,7 @@ async def test_a_long_file_is_made_of_its_delta_beside_the_event_loop(replica: R
 async def test_pushes_that_edit_a_file_of_megabytes_wait_for_room(replica: Replica, monkeypatch) -> None:
     monkeypatch.setattr(small_room, "BYTES_MAX", 3 * CONTENT_BYTES_MAX)
     read, release = await long_files(replica, CONTENT_BYTES_MAX + 2), partial(replica.stores.packs.release_small, KEY)
-    with patch.object(replica.objects, "read", side_effect=MeshError("no answer")):
+    with unreadable(MeshError("no answer")):
         assert await read(99) is None, "it keeps no room"
     assert None not in [await read(number) for number in range(2)]
     gone, given_and_gone, third = (asyncio.ensure_future(read(number)) for number in (2, 3, 4))
@@ -380,7 +406,7 @@ async def test_pushes_that_edit_a_file_of_megabytes_wait_for_room(replica: Repli
 
 async def test_a_longer_file_is_left_to_git_unread(replica: Replica) -> None:
     read = await long_files(replica, LONG_BYTES_MAX)
-    with patch.object(replica.objects, "read", side_effect=AssertionError):
+    with unreadable(AssertionError()):
         assert await read(1) is None
 
 
