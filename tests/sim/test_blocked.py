@@ -10,7 +10,7 @@ from typing import cast
 
 import pytest
 
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, Overloaded, ReadOnly, ReplicaBehind
+from meshnode.base.errors import Corrupt, Hindered, InvalidRequest, MeshError, Overloaded, ReadOnly, ReplicaBehind
 from meshnode.base.ids import NodeId, ObjectId, RefName, RepositoryName
 from meshnode.core.keys import record_key
 from meshnode.core.record import encode_record
@@ -130,6 +130,22 @@ def test_a_write_is_not_led_where_nothing_can_be_applied(trouble: MeshError | No
         store.is_free.set()
         await cluster.wait_until_consistent(NAME)
         assert (await cluster.set_ref("n2", NAME, C)).generation == 4
+
+    play(story)
+
+
+@pytest.mark.parametrize("trouble", [*IN_THE_WAY[1:], Hindered("git was killed")])
+def test_a_round_that_is_published_during_a_start_and_cannot_be_applied_does_not_end_the_start(
+    trouble: MeshError,
+) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        store = block(cluster, "n2", trouble)
+        record = (await cluster.set_ref("n1", NAME, B)).record
+        assert await cluster.engine("n2").first_use.look.at_record(record)
+        assert (await cluster.record(NAME)).inconsistent == {"n2"}
+        store.is_free.set()
+        await cluster.wait_until_consistent(NAME)
+        assert await cluster.read("n2", NAME) == B
 
     play(story)
 

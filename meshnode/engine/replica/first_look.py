@@ -88,16 +88,20 @@ class FirstLook:
         except Overloaded as full:
             log.warning("replica_not_finished", extra={"repository": key.repository, "error": str(full)})
             return False
-        except (CatalogUnavailable, OutcomeUnknown, InvariantViolated):
-            raise
-        except MeshError as error:  # no reason to keep the others from being served, nor to call it damaged
-            log.error("replica_not_usable", extra={"repository": key.repository, "error": str(error)})  # noqa: TRY400
-            self._unusable.add(key)
+        except MeshError as error:
+            self._leave_to_repair(key, error)
             return False
         if self.site.own in record.inconsistent or not matches(position_of(state), state.refs_digest, record):
             return False
         self.activity.note_consistent(key)
         return True
+
+    def _leave_to_repair(self, key: ReplicaKey, error: MeshError) -> None:
+        """One replica's failure keeps no other from being served, and is no damage. Raises `error` where it is not the replica's."""
+        if isinstance(error, (CatalogUnavailable, OutcomeUnknown, InvariantViolated)):
+            raise error
+        log.error("replica_not_usable", extra={"repository": key.repository, "error": str(error)})
+        self._unusable.add(key)
 
     async def _set_aside(self, key: ReplicaKey, reason: str) -> None:
         """Move a damaged replica out of the way; later where that cannot be done now, and until then nothing uses it."""
@@ -231,15 +235,16 @@ class FirstLook:
         state = await self._load(key)
         if key in self._unusable:
             return False
-        if state is None:
-            return record.state is RepositoryState.DELETED
-        if state.generation < record.generation:
+        if state is not None and state.generation < record.generation:
             try:
                 state = await self.replicas.settle_to_end(key, record)
             except Overloaded:  # out of the record until there is room to apply what the journal holds
                 return False
             except Corrupt as damage:
                 await self._put_away(key, await self.records.read(key), str(damage))
+                return False
+            except MeshError as error:
+                self._leave_to_repair(key, error)
                 return False
         if state is None:
             return record.state is RepositoryState.DELETED
