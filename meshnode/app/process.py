@@ -26,6 +26,7 @@ from meshnode.app.node import RunningNode
 from meshnode.app.notify import READY, STOPPING, notify
 from meshnode.auth.private_directory import find_exposure
 from meshnode.base.errors import CatalogUnavailable, MeshError
+from meshnode.base.thread_pool import ThreadPool
 from meshnode.build_info import find_commit
 from meshnode.catalog.open import open_catalog
 from meshnode.config import Loaded, with_absolute_paths
@@ -72,6 +73,7 @@ def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
     async def run() -> int:
         # The loop would list every generator, a dozen for each push, to close them at an end that it never comes to.
         sys.set_asyncgen_hooks(firstiter=None)
+        asyncio.get_running_loop().set_default_executor(ThreadPool("asyncio"))
         return await serve()
 
     try:

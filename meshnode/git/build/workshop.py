@@ -18,7 +18,6 @@ import asyncio
 import contextlib
 import os
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -27,6 +26,7 @@ from typing import BinaryIO, Final
 from meshnode.base.errors import Corrupt, MeshError, NotFound, Overloaded
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.thread_pool import ThreadPool
 from meshnode.config import OperationSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.build.commit_objects import format_commit, format_tag, parse_commit
@@ -89,7 +89,7 @@ class GitWorkshops:
         self._replicas = replicas
         self._objects = objects
         self._settings = settings
-        self._remover = ThreadPoolExecutor(REMOVERS, "workshop-remover")
+        self._remover = ThreadPool("workshop-remover", REMOVERS)
         self._removals: set[asyncio.Future[None]] = set()
 
     async def close(self) -> None:
