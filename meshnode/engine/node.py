@@ -100,6 +100,7 @@ from meshnode.engine.write.mirrors import Mirrors
 from meshnode.engine.write.rounds import RoundDriver
 from meshnode.engine.write.shared_rounds import SharedRounds
 from meshnode.engine.write.soft_deletes import SoftDeletes
+from meshnode.engine.write.write_turns import WriteTurns
 from meshnode.engine.write.writer import Writer
 from meshnode.ports import (
     Catalog,
@@ -348,6 +349,7 @@ class NodeEngine:
             replicas=self.replicas,
             driver=self.driver,
             slots=KeyedLocks(limits),
+            turns=WriteTurns(limits),
         )
         self.shared = SharedRounds(self.writer, limits)
         self.mover = self._make_mover(replication, rebalance)

@@ -335,7 +335,8 @@ class World:
                 return f"{name} has not heard where partitions are"
             if {node: entry.state for node, entry in known.nodes().items()} != self._states:
                 return f"{name} has not heard what is wanted of nodes"
-            if process.engine.writer.slots.waiting() or process.engine.activity.repairs():
+            writer = process.engine.writer
+            if writer.slots.waiting() or not writer.turns.is_unused or process.engine.activity.repairs():
                 return f"{name} is still busy"
         return ""
 

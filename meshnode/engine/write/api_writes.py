@@ -260,7 +260,7 @@ class ApiWrites:
 
         request = Request(request_key, actor)
         try:
-            async with own_faults_first(self.writer.replicas, key):
+            async with self.writer.turns.take(key, actor), own_faults_first(self.writer.replicas, key):
                 if self.shared.is_allowed and len(changes) <= SHARED_CHANGES_MAX and not chooses_head(changes):
                     with suppress(NeedsGit):
                         return await self._share(record, changes, partial(draft, is_shared=True), request)

@@ -305,7 +305,7 @@ class GitTransport:
         if since is None:
             since = Generation(0) if record is None else record.generation
         run = await self._prepare(request, record, push, since)
-        task = self.site.supervisor.spawn("push", run.run())
+        task = self.site.supervisor.spawn("push", run.run(is_small=request.is_small))
         stalled_s = 0.0
         try:
             while not await ends_within(task, KEEP_ALIVE_S):

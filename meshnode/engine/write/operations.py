@@ -118,7 +118,7 @@ class _Run:
         """`record` was read for this operation; it will do for the first attempt, unless another one writes before."""
         places, place = self._operations.places, (self._key, self._target.ref)
         known = None if places.is_held(place) else record
-        async with places.hold(place):
+        async with places.hold(place), self._writer.turns.take(self._key, self._target.actor):
             for attempt in range(1, ATTEMPTS_MAX + 1):
                 try:
                     return await self._attempt(known if attempt == 1 else None)

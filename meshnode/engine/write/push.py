@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 import logging
 from collections.abc import Callable, Collection, Coroutine, Mapping
+from contextlib import nullcontext
 from typing import Any, Final, ParamSpec, TypeVar
 
 from meshnode.base.background import in_background
@@ -88,12 +89,16 @@ class PushRun:
         self._delivery.is_abandoned = True
         return not self._delivery.is_deciding
 
-    async def run(self) -> bytes:
-        """Do the push; the report for the client, whatever happened. Raises only where nothing can be reported."""
+    async def run(self, *, is_small: bool) -> bytes:
+        """Do the push; the report for the client, whatever happened. Raises only where nothing can be reported.
+
+        One that `is_small` is here already, and waits for its turn first; another one when all of it has come.
+        """
         unpack_error = refusal = ""
         messages: list[str] = []
         try:
-            result = await self._receive_and_write()
+            async with self._writer.turns.take(self.key, self._actor) if is_small else nullcontext():
+                result = await self._receive_and_write()
             if result is not None:
                 if "quiet" not in self._push.capabilities:
                     messages.append(f"generation {result.generation}")

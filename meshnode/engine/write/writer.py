@@ -41,6 +41,7 @@ from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.replica.replicas import Replicas
 from meshnode.engine.write.rounds import NameChange, RoundDriver
 from meshnode.engine.write.shipping import Shipment
+from meshnode.engine.write.write_turns import WriteTurns
 from meshnode.ports import Compare, Peers, Put, RefsSnapshot, StageOpen, WriteResult
 
 log = logging.getLogger("meshnode.engine")
@@ -94,6 +95,7 @@ class Writer:
     replicas: Replicas
     driver: RoundDriver
     slots: KeyedLocks
+    turns: WriteTurns
 
     def new_round_id(self) -> RoundId:
         """A round id nobody has used."""
@@ -198,7 +200,7 @@ class Writer:
             QuorumLost, Fenced, CatalogUnavailable, ReadOnly, ReplicaBehind, Overloaded: nothing was written.
             OutcomeUnknown: the round may still be published; fields `round` and `repository` name it.
         """
-        async with self.slots.hold(key):
+        async with self.turns.ensure(key, request.actor), self.slots.hold(key):
             at = await (
                 self.records.read(key) if partition is None else self.records.read_at(key.repository, partition)
             )

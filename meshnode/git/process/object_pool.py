@@ -22,13 +22,13 @@ from typing import Final
 
 from meshnode.base.errors import MeshError, NotFound, TooLarge
 from meshnode.base.ids import ObjectId
+from meshnode.base.turns import Turns
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.layout import GitDirectories
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_batch import ObjectBatch, is_name, portions_of
 from meshnode.git.process.object_cache import Birth, ObjectCache, Source, birth_of
 from meshnode.git.process.queries import CHUNK_BYTES, PLAIN
-from meshnode.git.process.turns import Turns
 from meshnode.ports import NOTHING_AHEAD, Ahead, BegunLookUp, ObjectInfo, RawObject
 
 IDLE_MAX: Final = 48

@@ -9,16 +9,29 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from meshnode.base.errors import Fenced, MeshError
+from meshnode.config import LimitSettings
 from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.write.operations import _Moved, _Run
 from meshnode.engine.write.shared_rounds import NeedsGit
+from meshnode.engine.write.write_turns import WriteTurns
 from tests.unit.wire.samples import KEY, some_record
+
+
+def some_operations():
+    return SimpleNamespace(writer=SimpleNamespace(turns=WriteTurns(LimitSettings())), places=KeyedLocks())
+
+
+async def test_an_operation_is_built_within_a_turn():
+    operations = some_operations()
+    run = _Run(operations, SimpleNamespace(ref="refs/heads/main", actor="t"), KEY, None, None)
+    run._attempt = AsyncMock(side_effect=lambda _: operations.writer.turns.is_unused)
+    assert await run.run(some_record()) is False
 
 
 @pytest.mark.parametrize("overtaken", [_Moved(), Fenced("somebody was faster")])
 async def test_an_operation_that_is_overtaken_after_its_caller_left_ends(overtaken):
-    operations = SimpleNamespace(writer=None, places=KeyedLocks())
-    run = _Run(operations, SimpleNamespace(ref="refs/heads/main"), KEY, None, None)
+    operations = some_operations()
+    run = _Run(operations, SimpleNamespace(ref="refs/heads/main", actor="t"), KEY, None, None)
     run._attempt = AsyncMock(side_effect=overtaken)
     run.is_abandoned = True
     with pytest.raises(MeshError):
@@ -36,8 +49,10 @@ async def test_git_packs_nothing_for_an_operation_whose_caller_left():
 
 
 async def test_only_a_first_attempt_that_waited_for_nobody_goes_by_the_record_that_it_came_with():
-    operations, record = SimpleNamespace(writer=None, places=KeyedLocks()), some_record()
-    first, second = (_Run(operations, SimpleNamespace(ref="refs/heads/main"), KEY, None, None) for _ in range(2))
+    operations, record = some_operations(), some_record()
+    first, second = (
+        _Run(operations, SimpleNamespace(ref="refs/heads/main", actor="t"), KEY, None, None) for _ in range(2)
+    )
     asked = []
 
     async def attempt(known):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from meshnode.git.process.turns import Turns
+from meshnode.base.turns import Turns
 from tests.sim.virtual_time import run_virtual
 
 
@@ -25,6 +25,27 @@ def test_a_few_go_at_once_and_what_takes_long_lets_the_next_begin() -> None:
         return [one - begun[0] for one in begun]
 
     assert run_virtual(story()) == [0, 0, 10, 100, 110, 0]
+
+
+def test_parties_have_turns_alternately_and_nothing_is_kept_of_who_left() -> None:
+    async def story() -> str:
+        turns, order = Turns(at_once=1, turn_ms=100), []
+
+        async def take(party: str) -> None:
+            end = await turns.begin("a", party)
+            order.append(party)
+            end()
+
+        async with turns.take("a"):
+            tasks = [asyncio.create_task(take(party)) for party in "xxxwyyz"]
+            await asyncio.sleep(0)
+            tasks[3].cancel()
+            await asyncio.sleep(0)
+            assert list(turns._waiting["a"]) == ["x", "y", "z"]
+        await asyncio.wait(tasks)
+        return "".join(order)
+
+    assert run_virtual(story()) == "xyzxyx"
 
 
 def test_who_leaves_before_the_turn_or_just_as_it_comes_hands_it_on() -> None:

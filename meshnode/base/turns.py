@@ -1,0 +1,87 @@
+"""Lets a few short pieces of work on one thing go at once, and the others in the order of their coming, one of each party by turns.
+
+A turn ends by itself after a while, though its work goes on: what takes long keeps nobody waiting for long.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, OrderedDict
+from collections.abc import AsyncIterator, Callable, Hashable
+from contextlib import asynccontextmanager
+from typing import TypeAlias
+
+_Line: TypeAlias = OrderedDict[asyncio.Future[None], None]
+
+
+class Turns:
+    """By key; nothing is kept of one that nobody has a turn at."""
+
+    def __init__(self, *, at_once: int, turn_ms: int) -> None:
+        self._at_once = at_once
+        self._turn_s = turn_ms / 1_000
+        self._taken: Counter[Hashable] = Counter()
+        self._waiting: dict[Hashable, OrderedDict[str, _Line]] = {}
+        """The parties that wait, the next one first; none has an empty line."""
+
+    def is_free(self, key: Hashable) -> bool:
+        """Whether a turn can be had without a wait."""
+        return self._taken[key] < self._at_once
+
+    @asynccontextmanager
+    async def take(self, key: Hashable) -> AsyncIterator[None]:
+        """Wait for a turn, and have it."""
+        end = await self.begin(key)
+        try:
+            yield
+        finally:
+            end()
+
+    async def begin(self, key: Hashable, party: str = "") -> Callable[[], None]:
+        """Wait for a turn; what ends it, which is idempotent."""
+        loop = asyncio.get_running_loop()
+        if self.is_free(key):
+            self._taken[key] += 1
+        else:
+            await self._wait(key, party, loop.create_future())
+        timer: asyncio.TimerHandle | None
+
+        def end() -> None:
+            nonlocal timer
+            if timer is not None:
+                timer.cancel()
+                timer = None
+                self._hand_on(key)
+
+        timer = loop.call_later(self._turn_s, end)
+        return end
+
+    async def _wait(self, key: Hashable, party: str, turn: asyncio.Future[None]) -> None:
+        parties = self._waiting.setdefault(key, OrderedDict())
+        line = parties.setdefault(party, OrderedDict())
+        line[turn] = None
+        try:
+            await turn
+        except asyncio.CancelledError:
+            if not turn.cancelled():  # it had come just now
+                self._hand_on(key)
+            elif turn in line:
+                del line[turn]
+                if not line:
+                    del parties[party]
+            raise
+
+    def _hand_on(self, key: Hashable) -> None:
+        parties = self._waiting.get(key)
+        while parties:
+            party, line = parties.popitem(last=False)
+            turn, _ = line.popitem(last=False)
+            if line:
+                parties[party] = line
+            if not turn.done():
+                turn.set_result(None)
+                return
+        self._waiting.pop(key, None)
+        self._taken[key] -= 1
+        if not self._taken[key]:
+            del self._taken[key]
