@@ -50,7 +50,7 @@ _CHAIN_MAX: Final = 10_000
 BRIEF_DELTAS_MAX: Final = 50
 """As long as git makes chains unless it is told otherwise."""
 BRIEF_DELTA_BYTES_MAX: Final = 32 << 10
-"""Of one chain: at worst 16,000 instructions, some 15 ms."""
+"""Of one chain: at worst 16,000 instructions, some 20 ms."""
 
 
 class Entry(NamedTuple):

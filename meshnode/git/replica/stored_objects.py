@@ -36,7 +36,7 @@ OBJECTS_MAX: Final = 64
 BYTES_MAX: Final = 2 << 20
 """Of one question."""
 PACKS_MAX: Final = 256
-"""To look into more takes as long as to start git."""
+"""To look into so many takes some 3 ms, where the system has them in memory."""
 _FORMATS: Final = {2 * length: name for name, length in HASH_BYTES.items()}
 
 
