@@ -1,15 +1,39 @@
-"""Who waits for a task, and who may end it."""
+"""Who waits for a task, how long, and who may end it."""
 
 from __future__ import annotations
 
 import asyncio
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, Final
 
 _LEFT_ALONE: Final[ContextVar[Callable[[], object]]] = ContextVar("meshnode_left_alone", default=lambda: False)
 """Gives the task that said so; those that it begins have the same. A weak reference, since a task holds its context."""
+_BEGIN_BY_S: Final[ContextVar[list[float]]] = ContextVar("meshnode_begin_by")
+"""The loop's time; emptied when the caller has its answer, since tasks that a call begins may outlive it."""
+WORK_SHARE: Final = 0.25
+WORK_S_MAX: Final = 5.0
+"""What is kept of a caller's time for the work behind a line."""
+
+
+@contextmanager
+def caller_waits(time_s: float) -> Iterator[None]:
+    """Say for how long somebody waits for this task, and for those that it begins."""
+    begin_by_s = [asyncio.get_running_loop().time() + time_s - min(time_s * WORK_SHARE, WORK_S_MAX)]
+    token = _BEGIN_BY_S.set(begin_by_s)
+    try:
+        yield
+    finally:
+        begin_by_s.clear()
+        _BEGIN_BY_S.reset(token)
+
+
+def patience_s(most_s: float) -> float:
+    """How long work may wait in a line, and still be done while its caller waits."""
+    begin_by_s = _BEGIN_BY_S.get(None)
+    return min(most_s, begin_by_s[0] - asyncio.get_running_loop().time()) if begin_by_s else most_s
 
 
 def note_left_alone() -> None:

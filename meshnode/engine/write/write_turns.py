@@ -18,6 +18,7 @@ from typing import Final
 from meshnode.base.errors import Overloaded
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.turns import Turns
+from meshnode.base.waits import patience_s
 from meshnode.config import LimitSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.queued_semaphore import RETRY_AFTER_MS
@@ -59,7 +60,7 @@ class WriteTurns:
         """Have a turn for a write, once.
 
         Raises:
-            Overloaded: too many wait already, or the wait took too long; nothing was done.
+            Overloaded: too many wait already, or the wait took too long, for the node or for its caller; nothing was done.
         """
         is_free = key in self._open or self._turns.is_free(None)
         turn = await (self._find(key, actor) if is_free else self._wait(key, actor))
@@ -94,7 +95,7 @@ class WriteTurns:
             raise _overloaded()
         self._waiting += 1
         try:
-            async with asyncio.timeout(self._limits.queue_wait_ms / 1_000), self._lines.hold(key):
+            async with asyncio.timeout(patience_s(self._limits.queue_wait_ms / 1_000)), self._lines.hold(key):
                 return await self._find(key, actor)
         except TimeoutError as error:
             raise _overloaded() from error

@@ -33,6 +33,7 @@ from meshnode.base.errors import (
 from meshnode.base.ids import NodeId
 from meshnode.base.iterators import once
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.waits import caller_waits
 from meshnode.config import LimitSettings
 from meshnode.ports import Clock, Entropy
 from meshnode.rpc.pipeline.admission import Admission, check_role
@@ -256,7 +257,10 @@ class _Exchange:
         left_ms = max(0, call.deadline_ms - self._pipeline.clock.monotonic_ms())
         try:
             async with asyncio.timeout(left_ms / 1000) as timeout:
-                return await work
+                if self._method.kind is Kind.ACCESSOR:
+                    return await work
+                with caller_waits(left_ms / 1000):
+                    return await work
         except TimeoutError as error:
             if not timeout.expired():
                 raise

@@ -9,6 +9,7 @@ from random import Random
 import pytest
 
 from meshnode.base.errors import Overloaded
+from meshnode.base.waits import caller_waits, patience_s
 from meshnode.config import LimitSettings
 from meshnode.engine.write import write_turns
 from meshnode.engine.write.write_turns import TURN_MS, WriteTurns
@@ -114,3 +115,28 @@ def test_whoever_leaves_whenever_no_turn_is_lost_and_none_is_gained(seed: int) -
             pass
 
     run_virtual(story())
+
+
+@pytest.mark.parametrize(("waits_s", "refused_s"), [(0.0, 0.0), (4.0, 3.0), (30.0, 25.0), (3_600.0, 30.0)])
+def test_a_caller_is_refused_while_there_is_time_to_tell_it(waits_s: float, refused_s: float, monkeypatch) -> None:
+    monkeypatch.setattr(write_turns, "TURN_MS", 3_600_000)
+
+    async def story() -> float:
+        turns, now_s = WriteTurns(LimitSettings()), asyncio.get_running_loop().time
+        start_s = now_s()
+        with caller_waits(waits_s):
+            async with turns.take("a", "job"), turns.take("b", "job"):
+                with pytest.raises(Overloaded):
+                    await asyncio.create_task(turns.take("c", "job").__aenter__())
+        return now_s() - start_s
+
+    assert run_virtual(story()) == pytest.approx(refused_s, abs=0.01)
+
+
+async def test_work_that_outlives_the_call_that_began_it_has_its_own_time() -> None:
+    async def later() -> float:
+        return patience_s(30.0)
+
+    with caller_waits(1.0):
+        task = asyncio.create_task(later())
+    assert await task == 30.0

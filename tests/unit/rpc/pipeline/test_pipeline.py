@@ -22,6 +22,7 @@ from meshnode.base.errors import (
     ReplicaBehind,
     RepositoryNotFound,
 )
+from meshnode.base.waits import patience_s
 from meshnode.config import AuthSettings
 from meshnode.core.applications import Role
 from meshnode.engine.ground.supervisor import Supervisor
@@ -291,6 +292,19 @@ async def test_write_that_takes_too_long_is_answered_as_unknown() -> None:
     async with site.calling("n2") as node:
         error = await _refusal(node, "/mesh.v1.ReplicationService/Commit", commit.SerializeToString())
     assert type(error) is OutcomeUnknown
+
+
+async def test_a_write_knows_how_long_it_may_wait_in_a_line() -> None:
+    site, seen = Site(unary_ms_max=60_000), []
+
+    async def commit(*_: object) -> None:
+        seen.append(patience_s(3_600))
+
+    site.replication.commit = commit
+    request = replication_pb2.CommitRequest(key=key_message(KEY), round_id="b" * 32, generation=42)
+    async with site.calling("n2") as node:
+        await node.channel.unary("/mesh.v1.ReplicationService/Commit", request.SerializeToString(), timeout_ms=600_000)
+    assert 0 < seen[0] <= 55
 
 
 async def test_callers_deadline_is_answered_before_it_is_over() -> None:
