@@ -24,6 +24,8 @@ class Target:
     """What it must hold: an object id, "" for nothing, None for whatever is there."""
     request_key: str
     actor: str
+    is_uploaded: bool = False
+    """Whether the request came as a stream, which no other leader can be given."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -68,7 +68,7 @@ def tag_of(text: str) -> RefName:
     return name
 
 
-def target_of(header: Any, ref: RefName, actor: str) -> Target:
+def target_of(header: Any, ref: RefName, actor: str, *, is_uploaded: bool = False) -> Target:
     """What a request changes, and what it expects of it. Raises InvalidRequest."""
     expected: RefValue | str | None = None
     if "expected_oid" in header.DESCRIPTOR.fields_by_name and header.HasField("expected_oid"):
@@ -80,6 +80,7 @@ def target_of(header: Any, ref: RefName, actor: str) -> Target:
         expected=expected,
         request_key=request_key_of(header.request_key),
         actor=actor,
+        is_uploaded=is_uploaded,
     )
 
 

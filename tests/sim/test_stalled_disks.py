@@ -9,22 +9,25 @@ from typing import Any
 
 import pytest
 
+from meshnode.base.errors import OutcomeUnknown
 from meshnode.engine.replica.disk_watch import BEAT_MS
-from meshnode.engine.write.git_transport import STALLED_S_MAX
 from meshnode.engine.write.lone_writers import IN_A_ROW
 from meshnode.engine.write.slow_leader import KEEP_ALIVE_S
+from meshnode.engine.write.stalls import LOOK_S, STALLED_S_MAX
 from meshnode.git.disk.threads import finish_once_begun
-from meshnode.ports import Consistency
+from meshnode.ports import Consistency, RefChange
+from meshnode.rpc.pipeline.forward import ELSEWHERE_WRITE, is_worth_elsewhere
 from tests.sim.memory_cluster import SETTINGS, MemoryCluster
 from tests.sim.plan import STALLS_FROM
 from tests.sim.pool import run_many
 from tests.sim.pushes import in_pieces, push_bytes, request
-from tests.sim.test_cluster import NAME, play
+from tests.sim.test_cluster import NAME, A, play
 from tests.sim.test_lone_writers import led_by, nodes
 from tests.sim.test_shared_rounds import branch, oid
 
 KNOWN_MS = BEAT_MS + SETTINGS.lease_ms + SETTINGS.lease_ms // 3 + 100
 """From the beginning of a stall until all nodes know of it."""
+KEYED = {"request_key": "mine", "actor": "t"}
 
 
 class HangingDisk:
@@ -128,6 +131,32 @@ def test_so_is_a_push_that_creates_its_repository() -> None:
         await cluster.clock.sleep(KNOWN_MS)
         after = await cluster.wait_until_consistent("a/new")
         assert (after.repository, after.generation) == (made.repository, 1)
+
+    play_on_disks(story)
+
+
+CALLS = {
+    "references": lambda writes: writes.update_refs(NAME, [RefChange(name=branch(1), expected="", new=A)], **KEYED),
+    "rename": lambda writes: writes.rename(NAME, "a/new", **KEYED),
+    "create": lambda writes: writes.create("a/new", object_format="sha1", default_branch=None, **KEYED),
+    "fork": lambda writes: writes.fork(NAME, "a/new", **KEYED),
+}
+
+
+@pytest.mark.parametrize("kind", CALLS)
+def test_a_call_that_is_caught_by_the_stall_is_given_up_and_takes_effect_once_at_the_next(kind: str) -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual, second, _ = disks
+        await cluster.set_ref(usual, NAME, A)
+        disks[usual].hang()
+        with pytest.raises(OutcomeUnknown, match="led the write hangs") as unknown:
+            await asyncio.wait_for(CALLS[kind](cluster.engine(usual).writes), KNOWN_MS / 1_000 + LOOK_S)
+        assert is_worth_elsewhere(unknown.value, ELSEWHERE_WRITE)
+        done = await CALLS[kind](cluster.engine(second).writes)
+        disks[usual].resume()
+        await cluster.clock.sleep(KNOWN_MS)
+        after = await cluster.wait_until_consistent(done.record.name)
+        assert (after.repository, after.round_id) == (done.record.repository, done.round_id)
 
     play_on_disks(story)
 

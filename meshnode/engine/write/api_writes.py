@@ -39,6 +39,7 @@ from meshnode.engine.write.edits import FIRST_BRANCHES, chooses_head, new_tips, 
 from meshnode.engine.write.ref_policy import check_edits
 from meshnode.engine.write.rounds import NameChange
 from meshnode.engine.write.shared_rounds import SHARED_CHANGES_MAX, NeedsGit, SharedRounds, SmallWrite
+from meshnode.engine.write.stalls import unless_stalled
 from meshnode.engine.write.writer import Draft, MakeDraft, Request, Writer
 from meshnode.ports import Compare, Delete, Entry, Put, RefChange, RefsSnapshot, WriteResult
 
@@ -239,7 +240,18 @@ class ApiWrites:
         expected or the expected one is there again.
         """
         record = await self.writer.records.find(name)
-        key = record.key
+        work = self._update_refs(name, record, changes, Request(request_key, actor))
+        write = self.writer.site.supervisor.spawn("update-refs", work)
+        return await unless_stalled(
+            write, partial(self.writer.is_dispensable, record.key, record), abandon=lambda: True
+        )
+
+    # ------------------------------------------------------------ inside
+
+    async def _update_refs(
+        self, name: RepositoryName, record: Record, changes: Sequence[RefChange], request: Request
+    ) -> WriteResult:
+        key, request_key, actor = record.key, request.request_key, request.actor
 
         async def draft(at: RecordAt, snapshot: RefsSnapshot | None, *, is_shared: bool = False) -> Draft | None:
             assert snapshot is not None
@@ -258,7 +270,6 @@ class ApiWrites:
             await check_edits(packs, key, at.config, edits)
             return Draft(kind=WriteKind.UPDATE, name=at.record.name, edits=edits, is_head_chosen=chooses_head(changes))
 
-        request = Request(request_key, actor)
         try:
             async with self.writer.turns.take(key, actor), own_faults_first(self.writer.replicas, key):
                 if self.shared.is_allowed and len(changes) <= SHARED_CHANGES_MAX and not chooses_head(changes):
@@ -269,8 +280,6 @@ class ApiWrites:
             if not refusal.nothing_written:
                 raise
             return await self._repetition(name, changes, request, refusal)
-
-    # ------------------------------------------------------------ inside
 
     async def _share(
         self, record: Record, changes: Sequence[RefChange], draft: MakeDraft, request: Request
@@ -296,7 +305,8 @@ class ApiWrites:
 
     async def _write(self, record: Record, draft: MakeDraft, request: Request) -> WriteResult:
         await self.writer.check_may_coordinate(record)
-        return await self.writer.write_without_objects(record.key, draft, request) or await self._as_it_is(record)
+        result = await self.writer.write_without_objects(record.key, draft, request, known=record)
+        return result or await self._as_it_is(record)
 
     async def _as_it_is(self, record: Record) -> WriteResult:
         """The result of a write that found nothing to do."""
@@ -312,7 +322,7 @@ class ApiWrites:
         *,
         partition: PartitionId | None = None,
     ) -> WriteResult:
-        result = await self.writer.write_without_objects(key, draft, request, partition=partition, is_new=True)
+        result = await self.writer.write_without_objects(key, draft, request, known=None, partition=partition)
         assert result is not None
         self.writer.records.note_record(result.record)
         return result

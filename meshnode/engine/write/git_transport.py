@@ -46,6 +46,7 @@ from meshnode.engine.write.push import PushRun
 from meshnode.engine.write.push_attempts import ELSEWHERE, PushAttempts, retry_while_read_only
 from meshnode.engine.write.shared_rounds import SharedRounds
 from meshnode.engine.write.slow_leader import KEEP_ALIVE_S, SlowLeader, leave
+from meshnode.engine.write.stalls import STALLED_S_MAX
 from meshnode.engine.write.writer import Writer
 from meshnode.ports import (
     Consistency,
@@ -62,11 +63,8 @@ from meshnode.ports import (
 log = logging.getLogger("meshnode.engine")
 
 DEFAULT_FORMAT: Final = "sha1"
-STALLED_S_MAX: Final = 60
-"""How long a push that is not small waits for its leader's disk where others could lead: its client has to send it again. A small one
-goes to the next leader at once, who finds out whether it took effect."""
 STALLED_END_S: Final = 0.1
-"""How long the end of such a push is waited for: a step on the disk cannot be broken off."""
+"""How long the end of a push at a stalled disk is waited for: a step on the disk cannot be broken off."""
 
 
 @dataclass(kw_only=True)

@@ -10,11 +10,11 @@ A client that goes away before its round is sent takes everything with it; after
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from meshnode.base.errors import Fenced, InvalidRequest, RefConflict
@@ -32,6 +32,7 @@ from meshnode.engine.write.recipe_context import Base, Made, Recipe
 from meshnode.engine.write.recipes import RecipeBook
 from meshnode.engine.write.ref_policy import check_edits
 from meshnode.engine.write.shared_rounds import NeedsGit, SharedRounds
+from meshnode.engine.write.stalls import STALLED_S_MAX, unless_stalled
 from meshnode.engine.write.writer import Draft, Request, Writer
 from meshnode.ports import (
     OBJECTS_UNREACHED,
@@ -80,14 +81,12 @@ class ApiOperations:
         ):
             recipe = await self.recipes.prepare(operation, workshop, parts)
             run = _Run(self, target, key, workshop, recipe)
-            task = self.supervisor.spawn("operation", run.run(record))
-            try:
-                return await asyncio.shield(task)
-            except asyncio.CancelledError:
-                if run.abandon():
-                    task.cancel()
-                    await asyncio.wait({task})
-                raise
+            return await unless_stalled(
+                self.supervisor.spawn("operation", run.run(record)),
+                partial(self.writer.is_dispensable, key, record),
+                abandon=run.abandon,
+                patience_s=STALLED_S_MAX if target.is_uploaded else 0,
+            )
 
 
 class _Run:

@@ -161,7 +161,7 @@ class SoftDeletes:
             )
 
         await writer.check_may_coordinate(record)
-        return await writer.write_without_objects(record.key, draft, request)
+        return await writer.write_without_objects(record.key, draft, request, known=record)
 
 
 def _kept(entry: Entry) -> SoftDelete | None:

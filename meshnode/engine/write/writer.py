@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -41,6 +42,7 @@ from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.replica.replicas import Replicas
 from meshnode.engine.write.rounds import NameChange, RoundDriver
 from meshnode.engine.write.shipping import Shipment
+from meshnode.engine.write.stalls import unless_stalled
 from meshnode.engine.write.write_turns import WriteTurns
 from meshnode.ports import Compare, Peers, Put, RefsSnapshot, StageOpen, WriteResult
 
@@ -110,9 +112,9 @@ class Writer:
         """
         self._check_leading(record, self.membership.partition(record.partition))
 
-    def is_dispensable(self, key: ReplicaKey, record: Record | None) -> bool:
+    def is_dispensable(self, key: ReplicaKey, record: Record | None, partition: PartitionId | None = None) -> bool:
         """Whether this node's disk is stalled, and others can write the repository without it; or create it, where it has no record."""
-        placed = self.membership.partition(_place(key, record, None))
+        placed = self.membership.partition(_place(key, record, partition))
         believed = placed.replicas if record is None else consistent_nodes(record, placed)
         return self.site.own in self.membership.dispensable(believed, placed.replicas)
 
@@ -221,16 +223,17 @@ class Writer:
         make_draft: MakeDraft,
         request: Request,
         *,
+        known: Record | None,
         partition: PartitionId | None = None,
-        is_new: bool = False,
     ) -> WriteResult | None:
         """`write` for API calls: opens its own shipment, tries again where another round was faster.
 
-        `is_new`: the repository's id was made for this write, so there is no record to look for.
+        `known`: its record of a moment ago; None: the repository's id was made for this write, so there is none to look for.
+        It runs to its end even if the caller goes away.
         """
-        return await self.replicas.run_to_end(
-            "writer-api", self._write_without_objects(key, make_draft, request, partition, is_new=is_new)
-        )
+        work = self._write_without_objects(key, make_draft, request, partition, is_new=known is None)
+        is_dispensable = partial(self.is_dispensable, key, known, partition)
+        return await unless_stalled(self.replicas.spawn("writer-api", work), is_dispensable, abandon=lambda: False)
 
     async def _write_without_objects(
         self, key: ReplicaKey, make_draft: MakeDraft, request: Request, partition: PartitionId | None, *, is_new: bool

@@ -137,7 +137,7 @@ class OperationServicer:
         self, first: operation_pb2.CommitFilesRequest, rest: AsyncIterator[Any], call: Call
     ) -> Answer:
         header = first.header
-        target = target_of(header, branch_of(header.branch), call.actor)
+        target = target_of(header, branch_of(header.branch), call.actor, is_uploaded=True)
         operation = commit_files_of(header, self._now_s())
         async with aclosing(parts_of(rest)) as parts:  # type: ignore[type-var]
             return self._answer(await self._operations.run(target, operation, parts), call)
@@ -151,7 +151,7 @@ class OperationServicer:
     async def _apply_patches(
         self, first: operation_pb2.ApplyPatchesRequest, rest: AsyncIterator[Any], call: Call
     ) -> Answer:
-        target = target_of(first.header, branch_of(first.header.branch), call.actor)
+        target = target_of(first.header, branch_of(first.header.branch), call.actor, is_uploaded=True)
         operation = apply_mailbox_of(first.header, self._now_s())
         async with aclosing(mailbox_of(rest)) as parts:  # type: ignore[type-var]
             return self._answer(await self._operations.run(target, operation, parts), call)
@@ -159,7 +159,7 @@ class OperationServicer:
     async def _resolve_conflicts(
         self, first: operation_pb2.ResolveConflictsRequest, rest: AsyncIterator[Any], call: Call
     ) -> Answer:
-        target = target_of(first.header, branch_of(first.header.branch), call.actor)
+        target = target_of(first.header, branch_of(first.header.branch), call.actor, is_uploaded=True)
         operation = resolution_of(first.header, self._now_s())
         async with aclosing(parts_of(rest)) as parts:  # type: ignore[type-var]
             return self._answer(await self._operations.run(target, operation, parts), call)

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from meshnode.base.errors import Fenced, MeshError
+from meshnode.base.errors import Fenced, MeshError, OutcomeUnknown
 from meshnode.config import LimitSettings
 from meshnode.engine.ground.slots import KeyedLocks
-from meshnode.engine.write.operations import _Moved, _Run
+from meshnode.engine.ground.supervisor import Supervisor
+from meshnode.engine.write.operations import ApiOperations, _Moved, _Run
 from meshnode.engine.write.shared_rounds import NeedsGit
+from meshnode.engine.write.stalls import LOOK_S, STALLED_S_MAX
 from meshnode.engine.write.write_turns import WriteTurns
+from meshnode.git.disk.threads import finish_once_begun
+from tests.sim.virtual_time import run_virtual
 from tests.unit.wire.samples import KEY, some_record
 
 
@@ -64,3 +69,34 @@ async def test_only_a_first_attempt_that_waited_for_nobody_goes_by_the_record_th
     first._attempt = second._attempt = attempt
     await asyncio.gather(first.run(record), second.run(record))
     assert asked == [record, None, None]
+
+
+@pytest.mark.parametrize(("is_uploaded", "waited_s"), [(False, LOOK_S), (True, STALLED_S_MAX + LOOK_S)])
+def test_an_operation_at_a_disk_that_hangs_is_given_up_and_not_gone_on_with(is_uploaded, waited_s, monkeypatch):
+    async def story():
+        works, supervisor, went_on = asyncio.Event(), Supervisor(), Mock()
+
+        async def attempt(*_):
+            await finish_once_begun(works.wait())
+            went_on()
+
+        monkeypatch.setattr(_Run, "_attempt", attempt)
+        writer = AsyncMock(turns=WriteTurns(LimitSettings()), is_dispensable=lambda *_: True)
+        operations = ApiOperations(
+            writer=writer,
+            shared=None,
+            workshops=Mock(open=lambda *_: nullcontext()),
+            recipes=AsyncMock(),
+            supervisor=supervisor,
+            places=KeyedLocks(),
+        )
+        begun_s = asyncio.get_running_loop().time()
+        with pytest.raises(OutcomeUnknown):
+            await asyncio.wait_for(operations.run(Mock(is_uploaded=is_uploaded), None), 3_600)
+        assert asyncio.get_running_loop().time() - begun_s == pytest.approx(waited_s)
+        works.set()
+        await supervisor.drain("operation")
+        went_on.assert_not_called()
+        assert writer.turns.is_unused
+
+    run_virtual(story())

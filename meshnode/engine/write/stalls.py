@@ -1,0 +1,44 @@
+"""Gives up a write of the API whose leader's disk hangs, where others can write without that node.
+
+A step on the disk cannot be broken off, so the write has a task of its own, which is left behind. The answer is "outcome not known":
+whoever handed the call on asks the next leader, who finds out by the request key whether it took effect.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final, TypeVar
+
+from meshnode.base.errors import OutcomeUnknown
+from meshnode.base.waits import ends_within
+
+T = TypeVar("T")
+
+LOOK_S: Final = 1.0
+STALLED_S_MAX: Final = 60
+"""How long a write waits for its leader's disk where others could lead, but its client would have to send a stream again."""
+
+
+async def unless_stalled(
+    write: asyncio.Task[T], is_dispensable: Callable[[], bool], *, abandon: Callable[[], bool], patience_s: float = 0
+) -> T:
+    """What `write` comes to. `abandon` is called where nobody waits for it any more, and says whether it may be cancelled.
+
+    Raises:
+        OutcomeUnknown: this node `is_dispensable`, and has been for `patience_s`.
+    """
+    stalled_s = 0.0
+    try:
+        while not await ends_within(write, LOOK_S):
+            stalled_s = stalled_s + LOOK_S if is_dispensable() else 0
+            if stalled_s > patience_s:
+                raise OutcomeUnknown(
+                    "the disk of the node that led the write hangs; repeat it with the same request key"
+                )
+        return write.result()
+    finally:
+        if not write.done() and abandon():
+            write.cancel()
+            if not stalled_s:
+                await asyncio.wait({write})
