@@ -53,6 +53,9 @@ place on purpose, and going round that queue only makes rounds collide."""
 
 PASSING: Final = (ReplicaBehind, QuorumLost, ReadOnly)
 """Reasons of the last candidate, after which nothing was written, that may be gone in a moment."""
+RESERVE_MS: Final = 5_000
+"""A leader that takes long is mostly at work, or has a line, and the next one would only begin anew. One that is gone breaks the
+connection or misses its pings, and one whose disk hangs says so (`engine/write/stalls.py`)."""
 
 log = logging.getLogger("meshnode.rpc")
 
@@ -194,8 +197,11 @@ class Forwarder:
         raise AssertionError("a pass over candidates returns or raises")
 
     async def _forward(self, node: NodeId, call: Call, left: int) -> bytes:
-        """Ask `node`, leaving the candidates after it their share of the time."""
-        time_ms = (call.deadline_ms - self._clock.monotonic_ms()) // left
+        """Ask `node`, leaving the candidates after it their share of the time; of a write no more than `RESERVE_MS`."""
+        whole_ms = call.deadline_ms - self._clock.monotonic_ms()
+        time_ms = whole_ms // left
+        if call.method.kind is Kind.MUTATOR:
+            time_ms = max(time_ms, whole_ms - RESERVE_MS)
         if time_ms <= 0:
             raise DeadlineExceeded("no time left to ask another node", node=node)
         call.facts["forwarded_to"] = node
