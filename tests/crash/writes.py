@@ -104,7 +104,7 @@ class SharedRound(Push):
 
 
 class SharedEdits(SharedRound):
-    """Behind it a round without objects, in which references go, packed or loose, and come at what a branch names."""
+    """Behind it a round without objects, in which references go, packed or loose, and come at what a branch names or none does."""
 
     async def prepare(self, site: Site) -> None:
         await super().prepare(site)
@@ -114,7 +114,7 @@ class SharedEdits(SharedRound):
     async def act(self, site: Site) -> None:
         await site.stores.reader.snapshot(KEY)
         third = site.objects.third
-        changes = {NESTED: None, RefName("refs/heads/agent/0"): None, SIDE: third, TAG: third}
+        changes = {NESTED: None, RefName("refs/heads/agent/0"): None, SIDE: third, TAG: site.objects.second}
         await site.publish(self.writes, await site.vote(self.writes.update(changes)))
 
 

@@ -1,12 +1,13 @@
-"""Says without git that a round's references may name what they are led to: its pack brings that, or a branch names it."""
+"""Says without git that a round's references may name what they are led to: its pack brings that, or it is a commit of the replica."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import cache, partial
 from typing import Final
 
+from meshnode.base.errors import Corrupt
 from meshnode.base.ids import HEAD, SYMBOLIC, ObjectId, RefName, RefValue
 from meshnode.core.refs import RefEdit
 from meshnode.git.replica.journal import HASH_BYTES
@@ -18,6 +19,8 @@ _BRANCHES: Final = "refs/heads/"
 
 Opening = Callable[[], AbstractContextManager[PackFile]]
 Refs = Mapping[RefName, RefValue]
+AreCommits = Callable[[Collection[ObjectId]], bool]
+"""Whether all of these are known to be commits that the replica has."""
 
 
 @cache
@@ -27,24 +30,32 @@ def no_pack(object_format: str) -> Opening:
     return partial(open_pack_of, empty.data, empty.index, HASH_BYTES[object_format])
 
 
-def find_tags(edits: Sequence[RefEdit], opening: Opening, base: Refs) -> list[RefEdit] | None:
+def find_tags(edits: Sequence[RefEdit], opening: Opening, base: Refs, are_commits: AreCommits) -> list[RefEdit] | None:
     """The edits that lead to annotated tags; None unless all targets are known, and fit. HEAD is passed over.
 
-    `base`: references before the edits; it need not have all, or any.
+    `base`: references before the edits; it need not have all, or any. What a branch names there is a commit, and needs no look.
     """
     edits = [edit for edit in edits if edit.name != HEAD]
     if any((edit.old or "").startswith(SYMBOLIC) or (edit.new or "").startswith(SYMBOLIC) for edit in edits):
         return None
     edits = [edit for edit in edits if edit.new is not None]
-    if not are_in(edits, opening()) and not are_in(edits := beyond_branches(edits, base), opening()):
-        return None
+    if not are_in(edits, opening()):
+        tips = {value for name, value in base.items() if name.startswith(_BRANCHES)}
+        edits = [edit for edit in edits if edit.new not in tips]
+        older = _not_brought(edits, opening)
+        edits = [edit for edit in edits if ObjectId(edit.new or "") not in older]
+        if not are_in(edits, opening()) or (older and not are_commits(older)):
+            return None
     if others := [edit for edit in edits if not edit.name.startswith(_BRANCHES)]:
         with opening() as pack:
             return [edit for edit in others if pack.kind_of(ObjectId(edit.new or "")) == "tag"]
     return []
 
 
-def beyond_branches(edits: Sequence[RefEdit], base: Refs) -> list[RefEdit]:
-    """The edits that lead to something which no branch names: what one does is a commit, and is there."""
-    tips = {value for name, value in base.items() if name.startswith(_BRANCHES)} if edits else ()
-    return [edit for edit in edits if edit.new is not None and edit.new not in tips]
+def _not_brought(edits: Sequence[RefEdit], opening: Opening) -> set[ObjectId]:
+    """Targets that the pack lacks; none where it is damaged."""
+    try:
+        with opening() as pack:
+            return {oid for edit in edits if pack.kind_of(oid := ObjectId(edit.new or "")) is None}
+    except Corrupt:
+        return set()

@@ -29,6 +29,7 @@ from meshnode.git.replica.loose_refs import PACKED_BYTES_MAX
 from meshnode.git.replica.packed_lines import PackedLines
 from meshnode.git.replica.packs import open_pack
 from meshnode.git.replica.ref_lock import RefLock
+from meshnode.git.replica.stored_objects import are_commits
 
 EDITS_MIN: Final = 4
 """Fewest edits that are written to packed-refs; fewer are cheaper as files of their own."""
@@ -66,8 +67,9 @@ def write_together(
     opening = no_pack(object_format)
     if pack:
         opening = partial(open_pack, f"{pack}.pack", f"{pack}.idx", HASH_BYTES[object_format])
+    tags = find_tags(edits, opening, base, partial(are_commits, git_dir))
     with ExitStack() as held:
-        planned = None if find_tags(edits, opening, base) is None else lock_packed(held, git_dir, edits, opening)
+        planned = None if tags is None else lock_packed(held, git_dir, edits, opening)
         if planned is None:
             return None
         planned.lock.write(planned.data)

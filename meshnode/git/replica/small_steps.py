@@ -5,21 +5,21 @@
               where branches move all the time: the same is deferred, with no look at the references and no sync of its own
 
 Each step says False, or None, where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
-references that git moves (to what neither the pack brings nor a branch names), a long packed-refs, a history that is rewritten. The caller holds the replica's lock.
+references that git moves (to what the pack does not bring, unless it is a packed commit), a long packed-refs, a history that is rewritten. The caller holds the replica's lock.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Collection, Generator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
-from meshnode.base.ids import HEAD, SYMBOLIC, RefName
+from meshnode.base.ids import HEAD, SYMBOLIC, ObjectId, RefName
 from meshnode.core.refs import RefEdit
-from meshnode.core.round import Round
-from meshnode.git.disk.files import disk_errors
+from meshnode.core.round import ReplicaKey, Round
+from meshnode.git.disk.files import disk_errors, on_disk
 from meshnode.git.disk.layout import DIRECTORIES, skeleton_files
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.disk.redo_files import STATE
@@ -27,7 +27,7 @@ from meshnode.git.disk.threads import Batches
 from meshnode.git.replica.history import format_line
 from meshnode.git.replica.joined_packs import PACKS
 from meshnode.git.replica.journal import HASH_BYTES, JournalRecord, format_record, parse_record
-from meshnode.git.replica.known_targets import Opening, Refs, beyond_branches, find_tags, no_pack
+from meshnode.git.replica.known_targets import AreCommits, Opening, Refs, find_tags, no_pack
 from meshnode.git.replica.loose_refs import lock_at_start
 from meshnode.git.replica.packed_edits import EDITS_MIN, PACKED_REFS, lock_packed
 from meshnode.git.replica.packs import open_pack_of
@@ -35,6 +35,7 @@ from meshnode.git.replica.ref_lock import RefLock
 from meshnode.git.replica.refs import format_value
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.state import encode_state, state_at_creation
+from meshnode.git.replica.stored_objects import are_commits
 
 PACK_BYTES_MAX: Final = 1 << 20
 """Largest pack that goes through the log, where it is written twice more."""
@@ -75,8 +76,22 @@ class SmallSteps:
         """Apply a round of the journal; the edits that lead to annotated tags. Raises as `on_disk`; Corrupt: its record is damaged."""
         if not self._is_small(round_):
             return None
+        base = self._base_of(round_)
+        older: set[ObjectId] = set()
+
+        def not_yet(oids: Collection[ObjectId]) -> bool:
+            older.update(oids)  # looked for in a thread of its own: the steps of all replicas wait for this one
+            return False
+
         with disk_errors():
-            return await self._batches.begin(self._publish(round_, self._base_of(round_)))
+            tags = await self._batches.begin(self._publish(round_, base, not_yet))
+            if not older or not await on_disk(self._are_commits, round_.key, older):
+                return tags
+            return await self._batches.begin(self._publish(round_, base, older.issuperset))
+
+    def _are_commits(self, key: ReplicaKey, oids: Collection[ObjectId]) -> bool:
+        self._redo.write_deferred(key)
+        return are_commits(self._layout.repository(key), oids)
 
     def _prepare(self, round_: Round, files: list[FileState], *, is_first: bool) -> Generator[None, None, bool]:
         if is_first:
@@ -87,14 +102,14 @@ class SmallSteps:
         yield from self._redo.promise(round_.key, files)
         return True
 
-    def _publish(self, round_: Round, base: Refs) -> Generator[None, None, Sequence[RefEdit] | None]:
+    def _publish(self, round_: Round, base: Refs, known: AreCommits) -> Generator[None, None, Sequence[RefEdit] | None]:
         key, kept = round_.key, f"{_JOURNAL}/{round_.round_id}"
         record = self._redo.read(key, f"{kept}.json")
         if record is None or self._replicas.history(key).is_too_long(round_.generation):
             return None
         pack_id, encoded = parse_record(record, round_.round_id)
         objects = self._plan_objects(round_, kept, pack_id) if pack_id else []
-        tags = None if objects is None else find_tags(round_.edits, _opening(round_, objects), base)
+        tags = None if objects is None else find_tags(round_.edits, _opening(round_, objects), base, known)
         if objects is None or tags is None or self._is_below_logged(round_):
             return None
         line, gone = format_line(round_, encoded), FileState(f"{kept}.json", None)
@@ -136,8 +151,7 @@ class SmallSteps:
                 return False
             if any(edit.name == HEAD for edit in round_.edits):
                 return False
-        edits = [edit for edit in round_.edits if edit.name != HEAD]
-        return all(map(_is_plain, edits)) and (round_.has_pack or not beyond_branches(edits, self._base_of(round_)))
+        return all(_is_plain(edit) for edit in round_.edits if edit.name != HEAD)
 
     def _base_of(self, round_: Round) -> Refs:
         """The references that a round begins with, where they are few and in memory; else none."""

@@ -9,7 +9,7 @@ Source: docs/adr/0022-objects-are-read-by-git.md.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -55,11 +55,21 @@ class StoredObjects:
 
     async def read(self, key: ReplicaKey, oids: Sequence[ObjectId], *, bytes_max: int) -> list[RawObject | None]:
         """The objects, of so many bytes at most; None for each that git must be asked for."""
-        found: dict[ObjectId, RawObject] = {}
-        if 0 < len(oids) <= OBJECTS_MAX and len(oids[0]) in _FORMATS:
-            with suppress(MeshError):  # damaged, too large, combined just now: git says what it is
-                found = await on_disk(_read, self._layout.repository(key), oids, min(bytes_max, BYTES_MAX))
+        found = await on_disk(_try_read, self._layout.repository(key), oids, min(bytes_max, BYTES_MAX))
         return [found.get(oid) for oid in oids]
+
+
+def are_commits(repository: Path, oids: Collection[ObjectId]) -> bool:
+    """Whether packs have all of these as commits; no: git must be asked. Waits for the disk."""
+    found = _try_read(repository, [*oids], BYTES_MAX)
+    return all(oid in found and found[oid].info.kind is ObjectKind.COMMIT for oid in oids)
+
+
+def _try_read(repository: Path, oids: Sequence[ObjectId], room: int) -> dict[ObjectId, RawObject]:
+    if 0 < len(oids) <= OBJECTS_MAX and len(oids[0]) in _FORMATS:
+        with suppress(MeshError, OSError):  # damaged, too large, combined just now: git says what it is
+            return _read(repository, oids, room)
+    return {}
 
 
 def _read(repository: Path, oids: Sequence[ObjectId], room: int) -> dict[ObjectId, RawObject]:

@@ -59,8 +59,8 @@ def test_loose_and_packed_ones_move_at_once_and_tags_keep_what_they_lead_to(repo
     assert (repository.path / "packed-refs").read_bytes() == before, "git writes the same"
 
 
-def test_without_objects_references_go_and_are_led_to_what_a_branch_names(repository: Repository) -> None:
-    first, second, *_ = repository.commits
+def test_without_objects_references_go_and_are_led_to_commits(repository: Repository) -> None:
+    first, second, unnamed, *_ = repository.commits
     assert together(repository, *made(repository), edit("refs/tags/v1", None, repository.tag))
     assert repository.by_git(edit("refs/heads/n1", first, second))
     edits = [
@@ -68,12 +68,14 @@ def test_without_objects_references_go_and_are_led_to_what_a_branch_names(reposi
         edit("refs/heads/n1", second, None),
         edit("refs/tags/v1", repository.tag, None),
         edit("refs/tags/light", None, second),
+        edit("refs/heads/n2", first, unnamed),
     ]
+    assert not together(repository, *edits, edit("refs/heads/nowhere", None, "1" * len(first)), has_pack=False)
     assert not together(repository, *edits, edit("refs/tags/v2", None, repository.tag), has_pack=False), (
         "a tag names it"
     )
     assert together(repository, *edits, has_pack=False)
-    assert repository.refs() == {"refs/heads/n2": first, "refs/heads/n3": first, "refs/tags/light": second}
+    assert repository.refs() == {"refs/heads/n2": unnamed, "refs/heads/n3": first, "refs/tags/light": second}
     before = (repository.path / "packed-refs").read_bytes()
     git("pack-refs", "--all", path=repository.path)
     assert (repository.path / "packed-refs").read_bytes() == before, "git writes the same"

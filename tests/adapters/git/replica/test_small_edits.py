@@ -1,4 +1,4 @@
-"""References that go, or are led to what a branch names, take their way by the redo log as pushed commits do."""
+"""References that go, or are led to a commit that is there, take their way by the redo log as pushed commits do."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ import pytest
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import HEAD
-from meshnode.git.replica import store
+from meshnode.git.replica import small_steps, store
 from meshnode.git.replica.pack_parser import format_entry, object_id
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.upkeep import LOOSE_MIN
 from tests.adapters.git.replica.test_small_steps import MANY, Node, crowded, node
+from tests.adapters.git.sample import git
 from tests.contract.replica_fixtures import KEY, MAIN
 from tests.crash.verify import stock_refs
 
@@ -74,13 +75,38 @@ async def test_git_is_asked_what_a_reference_leads_to_only_where_that_is_an_anno
     assert (await crowded.stores.reader.snapshot(KEY)).peeled == {"refs/tags/light": crowded.tip}
 
 
-async def test_what_no_branch_names_is_left_to_git(crowded: Node) -> None:
+@pytest.mark.parametrize("count", [1, 5])
+async def test_an_older_commit_is_found_in_the_packs_even_where_they_are_deferred(crowded: Node, count: int) -> None:
+    crowded.replicas.redo.deferred.after_rounds = 0
+    for _ in range(2):
+        await crowded.push(MAIN)
     old = crowded.tip
-    assert await edit(crowded, {"refs/tags/old": old})
-    await crowded.push(*MANY[:2])
-    assert not await edit(crowded, {"refs/heads/back": old})
-    with pytest.raises(Corrupt):
-        await edit(crowded, {"refs/heads/nowhere": "1" * 40})
+    await crowded.push(MAIN)
+    assert crowded.replicas.is_deferred(KEY)
+    crowded.changes.clear()
+    round_ = crowded.writes.update({f"refs/heads/back/{number}": old for number in range(count)})
+    await crowded.store.prepare(round_)
+    await crowded.store.apply(crowded.writes.publish(round_))
+    assert {path.parent.name for path in crowded.syncs()} == {"redo"}
+    assert await edit(crowded, {"refs/tags/v1": old})
+    crowded.start()
+    assert stock_refs(crowded.path) == crowded.writes.refs
+
+
+async def test_a_replica_with_many_references_needs_no_git_for_one_more(crowded: Node, monkeypatch) -> None:
+    monkeypatch.setattr(small_steps, "PACKED_REFS_MAX", 1)
+    assert await edit(crowded, {"refs/heads/new": crowded.tip})
+
+
+@pytest.mark.parametrize("target", ["tree", "nothing"])
+async def test_what_is_no_commit_is_left_to_git(crowded: Node, target: str) -> None:
+    oid = "1" * 40
+    if target == "tree":
+        oid = git("rev-parse", f"{crowded.tip}^{{tree}}", path=crowded.path).decode().strip()
+        assert not await edit(crowded, {"refs/tags/tree": oid})
+    else:
+        with pytest.raises(Corrupt):
+            await edit(crowded, {"refs/heads/nowhere": oid})
 
 
 @pytest.mark.parametrize("is_deferred", [False, True])
