@@ -49,8 +49,8 @@ _GITLINK: Final = b"160000"
 Read = Callable[[Sequence[ObjectId], int], Awaitable[list[RawObject | None]]]
 """Objects of the replica, of so many bytes at most. Raises MeshError."""
 
-Likely = Callable[[], Awaitable[Iterable[ObjectId]]]
-"""What those references hold that most likely lead to a parent which none names."""
+Likely = Callable[[Collection[ObjectId]], Awaitable[Iterable[ObjectId]]]
+"""What those references hold that most likely lead to these parents, which none names."""
 
 
 async def find_footing(
@@ -73,8 +73,8 @@ async def find_footing_of(
 ) -> frozenset[str] | None:
     """`find_footing` for objects that were read already."""
 
-    async def starts() -> list[ObjectId]:
-        return [] if likely is None else [oid for oid in await likely() if oid in references]
+    async def starts(wanted: Collection[ObjectId] = ()) -> list[ObjectId]:
+        return [] if likely is None else [oid for oid in await likely(wanted) if oid in references]
 
     beside: list[ObjectId] | None = None
     is_thorough = False
@@ -85,7 +85,7 @@ async def find_footing_of(
                 return None
             footing = {oid for oid in links.parents if oid in references}
             if unnamed := links.parents.keys() - footing:
-                if (leading := await _find_leading(read, await starts(), unnamed)) is None:
+                if (leading := await _find_leading(read, await starts(unnamed), unnamed)) is None:
                     return None
                 footing |= leading
             if not await links.meet(read):

@@ -34,6 +34,8 @@ from meshnode.ports import Built, CatchUp, Objects, PackIngest, PackReceive, Sen
 
 ANCESTRY_MS: Final = 60_000
 """Looking whether a branch is moved forward; the write slot waits for it."""
+NEAR_TIPS_MAX: Final = 128
+"""Targets of one round that are looked for near the tips before git is asked."""
 _BYTES_PER_ITEM: Final = 1 << 10
 """Bytes that `in_background` counts as one item when a pack is hashed: a megabyte is hashed on the loop."""
 _PLAIN: Final = {"GIT_NO_REPLACE_OBJECTS": "1"}
@@ -123,9 +125,7 @@ class GitPackStore:
         state = await self._replicas.load_state(key)
         if self._objects is None or state is None:
             return None
-        around = ReplicaSurroundings(
-            key, self._replicas, self._objects, self._objects.memory(key), self._foreign, names
-        )
+        around = self._around(key, self._objects, names)
         if not data or data == empty_pack(state.object_format):
             if catch_up is not None:
                 await catch_up()
@@ -141,6 +141,9 @@ class GitPackStore:
             else:
                 self._small[key, round_id] = push
         return push
+
+    def _around(self, key: ReplicaKey, objects: Objects, names: Sequence[RefName] = ()) -> ReplicaSurroundings:
+        return ReplicaSurroundings(key, self._replicas, objects, objects.memory(key), self._foreign, names)
 
     async def read_first(
         self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()
@@ -258,6 +261,9 @@ class GitPackStore:
         self, key: ReplicaKey, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()
     ) -> None:
         """Check what no reference names already. Raises InvalidRequest, RepositoryNotFound."""
+        is_few = 0 < len(tips) <= NEAR_TIPS_MAX and not commits
+        if is_few and self._objects is not None and await NamedTips.read(self._around(key, self._objects), tips, ()):
+            return  # as at a voter, who has to know only that they are here
         refs = (await self._replicas.snapshot(key)).refs
         known: set[str] = set(refs.values())
         branches: set[str] = {value for name, value in refs.items() if name.startswith("refs/heads/")}

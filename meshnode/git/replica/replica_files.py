@@ -33,6 +33,7 @@ from meshnode.git.disk.redo_files import STATE
 from meshnode.git.disk.redo_log import RedoLog
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.orphans import end_orphans
+from meshnode.git.replica.former_tips import FormerTips
 from meshnode.git.replica.history import History
 from meshnode.git.replica.joined_packs import join_packs
 from meshnode.git.replica.journal import drop_record, read_journal
@@ -77,6 +78,7 @@ class ReplicaFiles:
         self.step = step
         self.snapshots = SnapshotCache()
         self.stored = StoredObjects(self.layout)
+        self.former_tips = FormerTips()
         self.request_keys = RequestKeys()
         self.recent_rounds = RecentRounds(replication)
         self.upkept: list[ReplicaKey] = []

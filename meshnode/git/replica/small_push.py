@@ -39,6 +39,8 @@ _CHECKED_BYTES_MAX: Final = 512 << 10
 """Most bytes of commits, tags and trees: they are checked on the loop, some 14,000 entries."""
 _LIKELY_MAX: Final = 8
 """References of a push below which its parents are looked for."""
+_MOVED_ON_MAX: Final = 32
+"""Other branches below which they are: a round has the targets of many writes."""
 _NOTHING: Final = Brought({}, {}, {}, 0, is_checked=True)
 _KINDS: Final = {kind.value: kind for kind in ObjectKind}
 _PARENTS: Final = re.compile(rb"tree [0-9a-f]+\n((?:parent [0-9a-f]+\n)*)")
@@ -51,7 +53,7 @@ class Surroundings(Protocol):
         """The ids that references hold; None where they are not settled."""
         ...
 
-    async def likely(self) -> list[ObjectId]:
+    async def likely(self, wanted: Collection[ObjectId]) -> list[ObjectId]:
         """As `in_memory_connectivity.Likely`. Raises MeshError."""
         ...
 
@@ -77,10 +79,11 @@ class ReplicaSurroundings:
         """The ids that its references hold."""
         return await self.replicas.reference_ids(self.key, is_alone=True)
 
-    async def likely(self) -> list[ObjectId]:
-        """What is amended or rewound, and the default branch, which has moved on since a branch began there."""
+    async def likely(self, wanted: Collection[ObjectId]) -> list[ObjectId]:
+        """What is amended or rewound, and branches that have moved on since another began there: the default one, and those that did lately."""
         refs = (await self.replicas.snapshot(self.key, is_alone=True)).refs
-        found = [resolve(refs, name)[1] for name in (*self.names[:_LIKELY_MAX], HEAD)]
+        moved_on = self.replicas.former_tips.branches_of(wanted)
+        found = [resolve(refs, name)[1] for name in (*self.names[:_LIKELY_MAX], HEAD, *moved_on[:_MOVED_ON_MAX])]
         return [ObjectId(oid) for oid in found if oid]
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
@@ -104,8 +107,9 @@ class NoSurroundings:
         """None at all."""
         return frozenset()
 
-    async def likely(self) -> list[ObjectId]:
+    async def likely(self, wanted: Collection[ObjectId]) -> list[ObjectId]:
         """None at all."""
+        del wanted
         return []
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:

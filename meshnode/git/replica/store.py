@@ -285,6 +285,7 @@ class GitReplicaStore:
             await self._move_snapshot(round_, round_.edits if tags is None else tags)
             self._replicas.request_keys.note(round_)
             self._replicas.recent_rounds.note(journalled)
+            self._replicas.former_tips.note(round_.edits)
             self._replicas.remember(after)
             return after
 

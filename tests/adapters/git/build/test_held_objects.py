@@ -71,7 +71,7 @@ class Around:
     async def references(self):
         return frozenset(self.named)
 
-    async def likely(self):
+    async def likely(self, _wanted):
         return []
 
     async def read(self, oids, bytes_max):

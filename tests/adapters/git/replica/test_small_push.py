@@ -14,13 +14,14 @@ from unittest.mock import patch
 
 import pytest
 
-from meshnode.base.errors import MeshError
+from meshnode.base.errors import InvalidRequest, MeshError
 from meshnode.base.ids import HEAD, ObjectId, RefName, RoundId, symbolic
 from meshnode.core.round import Round, WriteKind
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.replica import pack_parser, small_push, small_room, stored_objects
+from meshnode.git.replica.connectivity import Connectivity
 from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, PACK_BYTES_MAX, UNOPENED_MAX, ForeignBases
 from meshnode.git.replica.in_memory_connectivity import ANCESTORS_MAX
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, LONG_BYTES_MAX, format_entry
@@ -158,6 +159,30 @@ async def test_a_push_may_stand_on_the_default_branch_as_it_was_not_long_ago(rep
     assert await replica.read(make_commit(main[0].oid, "too far", root), root, new, names=[SIDE]) is None
     assert await replica.read(make_commit("1" * 40, "nowhere", root), root, new, names=[SIDE]) is None
     assert await replica.read(make_commit(ROOT.oid, "on a tree", root), root, new, names=[SIDE]) is None
+
+
+async def test_a_write_may_stand_on_a_former_tip_of_any_branch_for_as_long_as_that_leads_there(
+    replica: Replica,
+) -> None:
+    (former,) = await line(replica, SIDE, FIRST, 1)
+    await line(replica, SIDE, former, 3)
+    packs, stacked = replica.stores.packs, make_commit(former.oid, "stacked", ROOT)
+    push = await replica.read(stacked)
+    assert await push.stands_firm()
+    assert await packs.read_small(KEY, PUSH, b"", [former.oid], commits=[former.oid]) is not None
+    await line(replica, SIDE, FIRST, 2)
+    assert not await push.stands_firm()
+    assert await replica.read(stacked) is None, "its parent is here by chance"
+
+
+async def test_a_voter_finds_a_commit_near_a_tip_without_a_walk_of_git(replica: Replica, monkeypatch) -> None:
+    main = await line(replica, MAIN, FIRST, 3)
+    (former,) = await line(replica, SIDE, FIRST, 1)
+    await line(replica, SIDE, former, 2)
+    with pytest.raises(InvalidRequest):
+        await replica.stores.packs.check_tips(KEY, [main[0].oid, "1" * 40])
+    monkeypatch.delattr(Connectivity, "_walk")
+    await replica.stores.packs.check_tips(KEY, [main[0].oid, former.oid])
 
 
 async def test_a_push_may_leave_out_what_its_branch_has_for_as_long_as_that_is_so(replica: Replica) -> None:
