@@ -9,6 +9,7 @@ Source: docs/adr/0022-objects-are-read-by-git.md.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -22,6 +23,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.file_bytes import FileBytes
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import Layout, alternates_of
+from meshnode.git.disk.threads import THREADS_MAX
 from meshnode.git.process.object_pool import IDLE_MAX
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.pack_directory import files_in, names_in
@@ -37,6 +39,8 @@ BYTES_MAX: Final = 2 << 20
 """Of one question."""
 PACKS_MAX: Final = 256
 """To look into so many takes some 3 ms, where the system has them in memory."""
+AT_ONCE: Final = THREADS_MAX // 2
+"""On a cold disk a question takes long, and votes need the same threads. Each who waits is a write that has its turn."""
 _FORMATS: Final = {2 * length: name for name, length in HASH_BYTES.items()}
 
 
@@ -46,6 +50,7 @@ class StoredObjects:
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
         self._questions: LruCache[ReplicaKey, int] = LruCache(IDLE_MAX)
+        self._places = asyncio.Semaphore(AT_ONCE)
 
     def is_rare(self, key: ReplicaKey) -> bool:
         """Count a question; whether a process that was started for it would likely be ended before it is of use again."""
@@ -55,7 +60,8 @@ class StoredObjects:
 
     async def read(self, key: ReplicaKey, oids: Sequence[ObjectId], *, bytes_max: int) -> list[RawObject | None]:
         """The objects, of so many bytes at most; None for each that git must be asked for."""
-        found = await on_disk(_try_read, self._layout.repository(key), oids, min(bytes_max, BYTES_MAX))
+        async with self._places:
+            found = await on_disk(_try_read, self._layout.repository(key), oids, min(bytes_max, BYTES_MAX))
         return [found.get(oid) for oid in oids]
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
+import threading
 from pathlib import Path
 from random import Random
 from unittest.mock import patch
@@ -12,6 +14,7 @@ import pytest
 
 from meshnode.git.disk.file_bytes import BLOCK_BYTES, FileBytes
 from meshnode.git.disk.layout import Layout
+from meshnode.git.disk.threads import THREADS_MAX, in_thread
 from meshnode.git.process.object_pool import IDLE_MAX
 from meshnode.git.replica.packs import BRIEF_DELTA_BYTES_MAX, BRIEF_DELTAS_MAX
 from meshnode.git.replica.stored_objects import BYTES_MAX, OBJECTS_MAX, OFTEN, StoredObjects
@@ -165,3 +168,15 @@ def test_a_file_is_sliced_as_its_bytes_are(tmp_path: Path) -> None:
             assert file[start:end] == data[start:end]
         with pytest.raises(IndexError):
             file[len(data)]
+
+
+async def test_questions_that_wait_for_a_slow_disk_leave_threads_to_votes(shelf: Shelf) -> None:
+    stored, goes_on = StoredObjects(shelf.layout), threading.Event()
+    with patch("meshnode.git.replica.stored_objects._read", lambda *_: goes_on.wait() and {}):
+        asking = asyncio.gather(*(stored.read(KEY, ["1" * 40], bytes_max=1) for _ in range(THREADS_MAX)))
+        await asyncio.sleep(0)
+        vote = in_thread(goes_on.set)
+        done, _ = await asyncio.wait([vote], timeout=20)
+        goes_on.set()
+        await asking
+    assert done
