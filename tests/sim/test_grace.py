@@ -97,3 +97,21 @@ def test_a_busy_node_may_stall_for_several_times_what_quorums_take(stall_ms: int
         assert (await cluster.create("n1", NAME)).record.inconsistent == excluded
 
     play(story)
+
+
+@pytest.mark.parametrize(("late_ms", "excluded"), [(1_900, set()), (2_100, {"n3"})])
+def test_where_all_are_overloaded_the_last_has_four_times_what_quorums_take(
+    monkeypatch: pytest.MonkeyPatch, late_ms: int, excluded: set[str]
+) -> None:
+    monkeypatch.setattr(memory_cluster, "SETTINGS", replace(SETTINGS, prepared_age_ms=5_000))
+
+    async def story(cluster: MemoryCluster) -> None:
+        well = cluster.replications[NodeId("n3")]
+        for node in (NodeId("n2"), NodeId("n3")):
+            cluster.replications[node] = Late(cluster.replications[node], 400)
+        for number in range(10):
+            await cluster.create("n1", f"demo/busy{number}")
+        cluster.replications[NodeId("n3")] = Late(well, late_ms)
+        assert (await cluster.create("n1", NAME)).record.inconsistent == excluded
+
+    play(story)

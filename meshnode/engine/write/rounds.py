@@ -38,6 +38,8 @@ REREAD_PAUSE_MS: Final = 100
 TELL_TRIES: Final = 3
 GRACES_MAX: Final = 6
 """Longest time that votes are waited for behind a quorum, in graces (`replication.grace_ms`)."""
+QUORUMS_MAX: Final = 4
+"""The same in what quorums take of late, where that is more: on nodes that are overloaded all takes a second."""
 STALL_QUORUMS: Final = 8
 """A busy node that is well stalls now and then for so many times what a quorum takes. Each replica that is excluded for it is repaired,
 which makes the next stall longer."""
@@ -183,9 +185,10 @@ class _Run:
         """
         settings = self._driver.settings
         quorum_ms = self._driver.site.clock.monotonic_ms() - self._begun_ms
-        longest_ms = min(GRACES_MAX * settings.grace_ms, (settings.prepared_age_ms - quorum_ms) // 2)
         usual = self._driver.usual_quorum
         usual.note(quorum_ms)
+        bound_ms = max(GRACES_MAX * settings.grace_ms, round(QUORUMS_MAX * usual.ms))
+        longest_ms = min(bound_ms, (settings.prepared_age_ms - quorum_ms) // 2)
         busy_ms = max(quorum_ms, round(STALL_QUORUMS * usual.ms))
         return max(settings.grace_ms, min(busy_ms, longest_ms)) + self._round.extra_ms
 
