@@ -23,13 +23,12 @@ from typing import Final
 from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import ObjectId
 from meshnode.base.structs import struct
-from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
 from meshnode.git.replica.connectivity import NewPack
 from meshnode.git.replica.object_checks import READ_BY_GIT, is_plain_file, split_tree
 from meshnode.git.replica.pack_names import pack_names
 from meshnode.git.replica.packs import open_pack
-from meshnode.ports import ObjectKind, Objects, RawObject
+from meshnode.ports import ObjectKind, RawObject
 
 OBJECTS_MAX: Final = 200
 """Most objects in a pack that is checked here; a walk over more is left to git, which finds its way in a compiled
@@ -54,7 +53,7 @@ Likely = Callable[[Collection[ObjectId]], Awaitable[Iterable[ObjectId]]]
 
 
 async def find_footing(
-    objects: Objects, key: ReplicaKey, pack: NewPack, tips: Collection[ObjectId], references: Collection[str]
+    read: Read, pack: NewPack, tips: Collection[ObjectId], references: Collection[str]
 ) -> frozenset[str] | None:
     """Those of `references` that lead to all that `tips` reach and the pack does not bring; None: git must be asked."""
     if not tips:
@@ -65,7 +64,7 @@ async def find_footing(
         return None
     if brought is None:
         return None
-    return await find_footing_of(lambda oids, most: objects.read(key, oids, bytes_max=most), brought, tips, references)
+    return await find_footing_of(read, brought, tips, references)
 
 
 async def find_footing_of(

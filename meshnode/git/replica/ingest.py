@@ -36,13 +36,13 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.process.running import PIPE_BYTES, GitProcess
 from meshnode.git.protocol.fork_boundary import ForkBoundary
 from meshnode.git.replica.connectivity import Connectivity, NewPack, not_a_commit
-from meshnode.git.replica.in_memory_connectivity import find_footing
+from meshnode.git.replica.in_memory_connectivity import Read, find_footing
 from meshnode.git.replica.journal import HASH_BYTES, find_complete_pack
 from meshnode.git.replica.kept_pack import KeptFile
 from meshnode.git.replica.pack_limits import PackGate, memory_refusal
 from meshnode.git.replica.packs import open_pack
 from meshnode.git.replica.quarantine import Quarantine
-from meshnode.ports import Objects, PackFix, RefsSnapshot, Sender
+from meshnode.ports import PackFix, RefsSnapshot, Sender
 
 PACK_DEADLINE_MS: Final = 3_600_000
 """The longest push that the configuration allows by default; its own deadline cancels earlier."""
@@ -85,18 +85,18 @@ class GitIngest:
         quarantine: Quarantine,
         process: GitProcess,
         push: PushSettings,
-        objects: Objects | None,
+        read: Read | None,
         *,
         is_cut_off: bool,
         sender: Sender,
     ) -> None:
-        """`process` runs what `index_arguments` makes of `push`. `objects` None: each pack is checked by git.
+        """`process` runs what `index_arguments` makes of `push`. `read` gives objects of the replica; None: each pack is checked by git.
 
         `is_cut_off`: it does not follow the links of every commit.
         """
         self._commands = commands
         self._quarantine = quarantine
-        self._objects = objects
+        self._read = read
         self._process = process
         self._bytes_max = push.pack_bytes_max
         self._gate = PackGate(push, HASH_BYTES[quarantine.object_format]) if sender is Sender.USER else None
@@ -212,8 +212,8 @@ class GitIngest:
             snapshot = await self._snapshot()
             self._checked_at = None if snapshot is None else snapshot.generation
             references = await self._reference_ids()
-            if self._objects is not None:
-                self._leans_on = await find_footing(self._objects, quarantine.key, pack, tips, references)
+            if self._read is not None:
+                self._leans_on = await find_footing(self._read, pack, tips, references)
                 if self._leans_on is not None:
                     return
             edge = await connectivity.check(tips, pack, references)

@@ -87,9 +87,8 @@ class GitPackStore:
         except BaseException:
             await quarantine.remove()
             raise
-        return GitIngest(
-            self._commands, quarantine, process, push, self._objects, is_cut_off=bool(shallow), sender=sender
-        )
+        read = None if self._objects is None else self._around(key, self._objects).read
+        return GitIngest(self._commands, quarantine, process, push, read, is_cut_off=bool(shallow), sender=sender)
 
     async def open_receive(self, key: ReplicaKey, round_id: RoundId, object_format: str) -> PackReceive:
         """Start a quarantine of plain files. Raises Overloaded, Corrupt."""

@@ -52,7 +52,10 @@ class Site:
         return NewPack(self.packs / f"p-{name.decode().strip()}.idx", self.hash_bytes)
 
     async def ask(self, pack: NewPack, tip: str, references: set[str]) -> bool:
-        footing = await find_footing(self.objects, KEY, pack, [ObjectId(tip)], references)
+        def read(oids, most):
+            return self.objects.read(KEY, oids, bytes_max=most)
+
+        footing = await find_footing(read, pack, [ObjectId(tip)], references)
         assert footing is None or footing <= references
         return footing is not None
 

@@ -365,6 +365,18 @@ async def test_what_a_push_stands_on_is_read_without_git_until_the_replica_is_as
     assert by_git == [False] * (OFTEN - 2) + [True] * 2, "the first push has asked for its parent and its tree too"
 
 
+async def test_a_pack_that_git_indexes_needs_no_second_process_for_what_it_stands_on(replica: Replica) -> None:
+    new = make_file(b"new")
+    root = make_tree({**FILES, "a": new})
+    tip = make_commit(FIRST.oid, "second", root)
+    ingest = await replica.stores.packs.open_ingest(KEY, PUSH, "sha1")
+    await ingest.write(make_pack([tip, root, new]))
+    await ingest.finish()
+    with patch.object(GitCommands, "_spawn", side_effect=AssertionError):
+        await ingest.check_connected([tip.oid], commits=[tip.oid])
+    await ingest.close()
+
+
 async def test_what_is_not_found_in_the_packs_of_a_rare_replica_is_asked_of_git(replica: Replica) -> None:
     with patch.object(stored_objects, "PACKS_MAX", 0):
         await read_edit(replica)
