@@ -112,6 +112,8 @@ class Auditor:
         self._changes: list[tuple[Collection[str], asyncio.Event]] = []
         self._lost: dict[NodeId, set[RepositoryId]] = {}
         """Replicas that went with a disk, until the record lists them or the node serves again."""
+        self._found_late: set[tuple[NodeId, RepositoryId]] = set()
+        """Torn replicas that a node set aside at their first use, when it served already, until the record lists them."""
         self._lost_rounds: dict[NodeId, set[RoundId]] = {}
         """Rounds that went with them: votes for them count, until the node serves again."""
 
@@ -144,6 +146,12 @@ class Auditor:
         replica = self._disks[node].replicas.get(key)
         if replica is None or not replica.is_unreadable:
             self.violate(f"{node} set the replica of {key.repository[:6]} aside: {reason}")
+        elif key.repository not in self._lost.get(node, ()) and self._is_believed(node, key):
+            self._found_late.add((node, key.repository))
+
+    def _is_believed(self, node: NodeId, key: ReplicaKey) -> bool:
+        truth = self.truths.get(key.repository)
+        return truth is not None and node in consistent_nodes(truth.record, self.partitions[truth.record.partition])
 
     def note_lost(self, node: NodeId, keys: Sequence[ReplicaKey], rounds: Sequence[RoundId]) -> None:
         """A node's disk lost these replicas, and the rounds it had promised to keep in them."""
@@ -277,6 +285,7 @@ class Auditor:
         for node in partition.members:
             if node not in believed:
                 self._lost.get(node, set()).discard(record.repository)
+                self._found_late.discard((node, record.repository))
         if record.generation == before:
             self._story.tell("cat", f"{who}: fence {record.fence}, {record.state.value}{away}")
             if old is not None and (old.round_id, old.refs_digest) != (record.round_id, record.refs_digest):
@@ -401,9 +410,9 @@ class Auditor:
 
     def check_replica(self, node: NodeId, key: ReplicaKey, when: str) -> None:
         """A replica that its record believes in has the record's generation, applied or in the journal."""
-        truth = self.truths.get(key.repository)
-        if truth is None or node not in consistent_nodes(truth.record, self.partitions[truth.record.partition]):
+        if not self._is_believed(node, key) or (node, key.repository) in self._found_late:
             return
+        truth = self.truths[key.repository]
         record = truth.record
         if record.state is not RepositoryState.ACTIVE or key.repository in self._lost.get(node, ()):
             return
