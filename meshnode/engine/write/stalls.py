@@ -1,7 +1,8 @@
 """Gives up a write of the API whose leader's disk hangs, where others can write without that node.
 
 A step on the disk cannot be broken off, so the write has a task of its own, which is left behind. The answer is "outcome not known":
-whoever handed the call on asks the next leader, who finds out by the request key whether it took effect.
+whoever handed the call on asks the next leader, who finds out by the request key whether it took effect. Pushes have a loop of their
+own, which sends keep-alives (`git_transport.py`).
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ BYTES_MAX: Final = 2 << 20
 PACKS_MAX: Final = 256
 """To look into so many takes some 3 ms, where the system has them in memory."""
 AT_ONCE: Final = THREADS_MAX // 2
-"""On a cold disk a question takes long, and votes need the same threads. Each who waits is a write that has its turn."""
+"""Of `StoredObjects.read`: on a cold disk a question takes long, and votes need the same threads. `are_commits` is part of an apply, and does not wait here."""
 _FORMATS: Final = {2 * length: name for name, length in HASH_BYTES.items()}
 
 
