@@ -7,7 +7,8 @@
                  applies what it builds on
 
 A signed call costs as much as all else that a node does for a small round, so a busy node makes few of them (`gathering.py`). A vote that takes long
-keeps no other round waiting: it is asked for again, in a call of its own.
+keeps no new round waiting: it is asked for again in another call, which it shares with those that were slow beside it. Where a node is
+slow as a whole, as after its start, a call for each would keep it so.
 """
 
 from __future__ import annotations
@@ -194,22 +195,23 @@ class WholeRounds:
             line.held.clear()
             self._send(node, line)
 
-    def _ask_again(self, node: NodeId, round_: _Round) -> None:
-        """Ask for a slow vote until it is there; whoever leads the round says how long that may take."""
-        asking = asyncio.create_task(self._ask_alone(node, round_), name=f"slow-vote-{node}")
-        round_.vote.add_done_callback(lambda _: asking.cancel())
+    def _ask_again(self, node: NodeId, rounds: Sequence[_Round]) -> None:
+        """Ask for slow votes until they are there; whoever leads a round says how long that may take."""
+        asking = asyncio.create_task(self._ask(node, rounds), name=f"slow-votes-{node}")
+        votes = asyncio.gather(*(round_.vote for round_ in rounds), return_exceptions=True)
+        votes.add_done_callback(lambda _: asking.cancel())
 
-    async def _ask_alone(self, node: NodeId, round_: _Round) -> None:
-        request = pb.PrepareWholeRequest(rounds=[round_.message], alone=True).SerializeToString()
+    async def _ask(self, node: NodeId, rounds: Sequence[_Round]) -> None:
         try:
-            while not round_.vote.done():
-                (result,) = _results(node, await self._call(node, request, [node]), 1)
-                if result is not None:
-                    _end(round_.vote, result)
+            while rounds := [round_ for round_ in rounds if not round_.vote.done()]:
+                request = pb.PrepareWholeRequest(rounds=[one.message for one in rounds], alone=len(rounds) == 1)
+                _take_votes(node, await self._call(node, request.SerializeToString(), [node]), rounds)
         except MeshError as error:
-            _end(round_.vote, error)
+            for round_ in rounds:
+                _end(round_.vote, error)
         finally:
-            round_.vote.cancel()
+            for round_ in rounds:
+                round_.vote.cancel()
 
     def commit(self, node: NodeId, key: ReplicaKey, round_id: RoundId, generation: Generation) -> asyncio.Future[None]:
         """Tell `node` that a round is published; ends as `Peers.commit` does."""
@@ -300,11 +302,8 @@ class WholeRounds:
             self._unsealed = None
         try:
             answer = await self._call(node, request.seal(), request.nodes)
-            for round_, result in zip(rounds, _results(node, answer, len(rounds)), strict=True):
-                if result is None:
-                    self._ask_again(node, round_)
-                else:
-                    _end(round_.vote, result)
+            if slow := _take_votes(node, answer, rounds):
+                self._ask_again(node, slow)
             for one in published:
                 _end(one.heard, None)
         except MeshError as error:
@@ -330,6 +329,14 @@ def _fitting(rounds: Sequence[_Round]) -> list[_Round]:
             break
         found.append(round_)
     return found
+
+
+def _take_votes(node: NodeId, answer: bytes, rounds: Sequence[_Round]) -> list[_Round]:
+    """Give each round what the answer says of it; those that are slow. Raises as `_results`."""
+    for round_, result in zip(rounds, _results(node, answer, len(rounds)), strict=True):
+        if result is not None:
+            _end(round_.vote, result)
+    return [round_ for round_ in rounds if not round_.vote.done()]
 
 
 def _results(node: NodeId, answer: bytes, count: int) -> list[Vote | MeshError | None]:

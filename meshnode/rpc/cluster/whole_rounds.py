@@ -1,7 +1,7 @@
 """Votes on rounds that another node sends together: each is taken, decided and answered by itself.
 
     rounds -> a task each -> half of them vote, and as long again for the rest -> votes; `is_slow` where there is none yet
-                                                  is_slow -> the round again, alone -> joins the same task -> its vote
+                                                  is_slow -> the slow rounds again -> join the same tasks -> as above
 
 A vote is slow only beside those that came with it: were all of them called slow on a busy node, each would cost it another call.
 What the same call says is published is applied behind the votes: writers wait for those, and both want the same disk thread.

@@ -252,6 +252,48 @@ async def test_a_vote_is_asked_for_until_it_is_there():
     assert [request.alone for request in node.requests] == [False, True, True, True]
 
 
+async def slow_together(node, count):
+    """Votes that the node has called slow in one answer."""
+    rounds = WholeRounds(node.call)
+    first, *votes = [rounds.prepare(N2, stage(number)) for number in range(count + 1)]
+    node.answers.put_nowait([GRANTED])
+    node.answers.put_nowait([None] * count)
+    await first
+    await until(lambda: len(node.requests) > 2)
+    return votes
+
+
+async def test_votes_that_were_slow_together_are_asked_for_together():
+    node = Node()
+    given_up, quick, behind, last = await slow_together(node, 4)
+    given_up.cancel()
+    node.answers.put_nowait([None, GRANTED, None, None])
+    assert await quick == GRANTED
+    node.answers.put_nowait([ReplicaBehind("behind"), None])
+    node.answers.put_nowait([GRANTED])
+    with pytest.raises(ReplicaBehind):
+        await behind
+    assert await last == GRANTED
+    asked = [([int(one.round.round_id, 16) for one in request.rounds], request.alone) for request in node.requests[2:]]
+    assert asked == [([1, 2, 3, 4], False), ([3, 4], False), ([4], True)]
+
+
+async def test_a_call_for_slow_votes_ends_when_the_last_is_given_up():
+    node = Node()
+    before = asyncio.all_tasks()
+    for vote in await slow_together(node, 3):
+        vote.cancel()
+    await until(lambda: asyncio.all_tasks() == before)
+    assert len(node.requests) == 3
+
+
+async def test_a_node_that_goes_away_with_several_slow_votes_gives_none():
+    node = Node()
+    votes = await slow_together(node, 3)
+    node.answers.put_nowait(PeerUnavailable("node did not answer", node=N2))
+    assert [type(end) for end in await asyncio.gather(*votes, return_exceptions=True)] == [PeerUnavailable] * 3
+
+
 def test_a_node_whose_calls_all_take_long_gets_fewer_and_fuller_ones():
     async def story():
         node = Node()
