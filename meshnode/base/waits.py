@@ -15,13 +15,17 @@ _BEGIN_BY_S: Final[ContextVar[list[float]]] = ContextVar("meshnode_begin_by")
 """The loop's time; emptied when the caller has its answer, since tasks that a call begins may outlive it."""
 WORK_SHARE: Final = 0.25
 WORK_S_MAX: Final = 5.0
-"""What is kept of a caller's time for the work behind a line."""
+
+
+def kept_for_work_s(time_s: float) -> float:
+    """The end of a caller's time, in which no write is begun any more that had to wait."""
+    return min(time_s * WORK_SHARE, WORK_S_MAX)
 
 
 @contextmanager
 def caller_waits(time_s: float) -> Iterator[None]:
     """Say for how long somebody waits for this task, and for those that it begins."""
-    begin_by_s = [asyncio.get_running_loop().time() + time_s - min(time_s * WORK_SHARE, WORK_S_MAX)]
+    begin_by_s = [asyncio.get_running_loop().time() + time_s - kept_for_work_s(time_s)]
     token = _BEGIN_BY_S.set(begin_by_s)
     try:
         yield

@@ -5,7 +5,7 @@
     upload  the same where the messages are a list; of an iterator, until a node has taken more than the first one
 
 What the last node said is raised in the end; where a write was sent and nobody said what became of it, that is
-OutcomeUnknown, never a plain failure.
+OutcomeUnknown, never a plain failure. So a write that surely took no effect is not sent again when little of its time is left.
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from meshnode.base.errors import (
 )
 from meshnode.base.iterators import close, closing
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.waits import kept_for_work_s
 from meshnode.client.acting import user_metadata
 from meshnode.client.nodes import Nodes
 from meshnode.client.positions import Positions
@@ -131,7 +132,7 @@ class Caller:
     ) -> AsyncIterator[M]:
         """A long answer, message by message; another node is asked only before the first. Raises MeshError."""
         prepared = self._prepared(method, request) if isinstance(request, Message) else None
-        has_begun = may_have_written = False
+        has_begun = False
         attempts = self._attempts(method, prepared, timeout_ms)
         async for channel, left_ms in attempts:
             sent = _first_of(request) if prepared is None else prepared.SerializeToString()
@@ -147,12 +148,12 @@ class Caller:
                         yield message
                 return
             except CallFailed as failed:
-                error = attempts.last = error_from_call(failed, self._nodes.node_of(channel))
-                may_have_written |= method.is_write and not promises_nothing_written(error)
+                error = error_from_call(failed, self._nodes.node_of(channel))
+                attempts.note(error)
                 if has_begun or prepared is None or not _is_worth_another_node(method, error):
                     break
                 self._soften(method, prepared, error)
-        raise attempts.outcome(may_have_written=may_have_written)
+        raise attempts.outcome()
 
     async def _passes(
         self,
@@ -164,7 +165,6 @@ class Caller:
         may_repeat: Callable[[], bool] = lambda: True,
     ) -> T:
         attempts = self._attempts(method, prepared, timeout_ms)
-        may_have_written = False
         async for channel, left_ms in attempts:
             try:
                 return await ask(channel, left_ms)
@@ -172,19 +172,19 @@ class Caller:
                 error = error_from_call(failed, self._nodes.node_of(channel))
             except MeshError as raised:
                 error = raised
-            attempts.last = error
-            may_have_written |= method.is_write and not promises_nothing_written(error)
+            attempts.note(error)
             if not (may_repeat() and _is_worth_another_node(method, error)):
                 break
             if prepared is not None:
                 self._soften(method, prepared, error)
-        raise attempts.outcome(may_have_written=may_have_written)
+        raise attempts.outcome()
 
     def _attempts(self, method: Method, prepared: Message | None, timeout_ms: int) -> _Attempts:
-        if not self._is_routing or prepared is None or not method.name_field:
-            return _Attempts(self._nodes, self._nodes.in_order, timeout_ms)
-        name = getattr(_holder(method, prepared), method.name_field)
-        return _Attempts(self._nodes, partial(self._nodes.by_rank, name, is_write=method.is_write), timeout_ms)
+        order: Callable[[], Iterable[SignedChannel]] = self._nodes.in_order
+        if self._is_routing and prepared is not None and method.name_field:
+            name = getattr(_holder(method, prepared), method.name_field)
+            order = partial(self._nodes.by_rank, name, is_write=method.is_write)
+        return _Attempts(self._nodes, order, timeout_ms, is_write=method.is_write)
 
     def _prepared(self, method: Method, request: Message) -> Message:
         """A copy of the request with what makes it safe to repeat and never answered from the past."""
@@ -252,31 +252,46 @@ class _Upload:
 class _Attempts:
     """Channels to ask, one after the other, each with the milliseconds it may take."""
 
-    def __init__(self, nodes: Nodes, order: Callable[[], Iterable[SignedChannel]], timeout_ms: int) -> None:
+    def __init__(
+        self, nodes: Nodes, order: Callable[[], Iterable[SignedChannel]], timeout_ms: int, *, is_write: bool
+    ) -> None:
         self._order = order
         self._nodes = nodes
         self._timeout_ms = timeout_ms
-        self.last: MeshError | None = None
-        """What the last attempt came to; written by whoever attempts."""
+        self._is_write = is_write
+        self._last: MeshError | None = None
+        self._may_have_written = False
+
+    def note(self, error: MeshError) -> None:
+        """Take note of what an attempt came to."""
+        self._last = error
+        self._may_have_written |= self._is_write and not promises_nothing_written(error)
 
     async def __aiter__(self) -> AsyncIterator[tuple[SignedChannel, int]]:
         loop = asyncio.get_running_loop()
         expires_at = loop.time() + self._timeout_ms / 1000
         for number in range(PASSES_MAX):
             if number:
-                left_s = max(expires_at - loop.time(), 0)
-                await asyncio.sleep(min(left_s, _pause_ms(number, self.last) / 1000))
+                pause_s = _pause_ms(number, self._last) / 1000
+                if expires_at - loop.time() - pause_s <= self._least_s():
+                    return
+                await asyncio.sleep(pause_s)
             for channel in self._order():
                 left_ms = int((expires_at - loop.time()) * 1000)
-                if left_ms <= 0:
+                if left_ms <= self._least_s() * 1000:
                     return
                 yield channel, left_ms
                 self._nodes.put_last(channel)
 
-    def outcome(self, *, may_have_written: bool) -> MeshError:
+    def _least_s(self) -> float:
+        """The time that another attempt needs: one that is cut short would make an unknown outcome of a sure refusal."""
+        is_refused = self._is_write and self._last is not None and not self._may_have_written
+        return kept_for_work_s(self._timeout_ms / 1000) if is_refused else 0
+
+    def outcome(self) -> MeshError:
         """What all attempts together came to: what the last one did, unless one of them may have taken effect."""
-        last = self.last or DeadlineExceeded("no time for a single attempt", timeout_ms=self._timeout_ms)
-        if not may_have_written or isinstance(last, OutcomeUnknown):
+        last = self._last or DeadlineExceeded("no time for a single attempt", timeout_ms=self._timeout_ms)
+        if not self._may_have_written or isinstance(last, OutcomeUnknown):
             return last
         unknown = OutcomeUnknown("the write was sent and no node said what became of it", last=str(last))
         unknown.__cause__ = last
