@@ -35,6 +35,7 @@ from meshnode.base.errors import (
 )
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.waits import kept_for_work_s
 from meshnode.engine.positions.positions import UserPositions
 from meshnode.engine.write.push_attempts import PAUSE_MS, WAIT_MS
 from meshnode.ports import Clock, Consistency, ConsistencyLevel, Entropy, Membership, Router
@@ -53,9 +54,6 @@ place on purpose, and going round that queue only makes rounds collide."""
 
 PASSING: Final = (ReplicaBehind, QuorumLost, ReadOnly)
 """Reasons of the last candidate, after which nothing was written, that may be gone in a moment."""
-RESERVE_MS: Final = 5_000
-"""A leader that takes long is mostly at work, or has a line, and the next one would only begin anew. One that is gone breaks the
-connection or misses its pings, and one whose disk hangs says so (`engine/write/stalls.py`)."""
 
 log = logging.getLogger("meshnode.rpc")
 
@@ -197,11 +195,15 @@ class Forwarder:
         raise AssertionError("a pass over candidates returns or raises")
 
     async def _forward(self, node: NodeId, call: Call, left: int) -> bytes:
-        """Ask `node`, leaving the candidates after it their share of the time; of a write no more than `RESERVE_MS`."""
+        """Ask `node`, leaving the candidates after it their share of the time; of a write only its end.
+
+        A leader that takes long is mostly at work, or has a line, and the next one would only begin anew. One that is gone breaks the
+        connection or misses its pings, and one whose disk hangs says so (`engine/write/stalls.py`).
+        """
         whole_ms = call.deadline_ms - self._clock.monotonic_ms()
         time_ms = whole_ms // left
         if call.method.kind is Kind.MUTATOR:
-            time_ms = max(time_ms, whole_ms - RESERVE_MS)
+            time_ms = max(time_ms, whole_ms - int(kept_for_work_s(whole_ms / 1_000) * 1_000))
         if time_ms <= 0:
             raise DeadlineExceeded("no time left to ask another node", node=node)
         call.facts["forwarded_to"] = node

@@ -237,7 +237,7 @@ async def test_candidates_share_the_time_that_is_left() -> None:
     assert first_ms <= 5_000 < second_ms
 
 
-@pytest.mark.parametrize(("time_ms", "leader_ms"), [(60_000, 55_000), (10_000, 5_000), (3_000, 1_000)])
+@pytest.mark.parametrize(("time_ms", "leader_ms"), [(60_000, 55_000), (10_000, 7_500), (3_000, 2_250)])
 async def test_the_leader_of_a_write_has_all_but_a_few_seconds(time_ms: int, leader_ms: int) -> None:
     scene = Scene([N2, N3, N1])
     scene.clock.monotonic_ms = lambda: 0
