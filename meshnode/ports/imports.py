@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Mapping
-from typing import Protocol
+from collections.abc import AsyncIterator, Coroutine, Mapping
+from typing import Any, Protocol, TypeVar
 
 from meshnode.base.ids import ObjectId, RefName, RepositoryName
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.ports.packs import Sender
 from meshnode.ports.services import WriteResult
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -29,6 +31,10 @@ class ImportSource:
 
 class Imports(Protocol):
     """Creates repositories with content, with this node as coordinator: one round, or nothing."""
+
+    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Do `work`, which opens a source and calls `create_from`. Raises what it does; OutcomeUnknown: the disk hangs."""
+        ...
 
     async def create_from(
         self,

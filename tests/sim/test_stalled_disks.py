@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
 from dataclasses import replace
 from typing import Any
 
@@ -15,7 +16,7 @@ from meshnode.engine.write.lone_writers import IN_A_ROW
 from meshnode.engine.write.slow_leader import KEEP_ALIVE_S
 from meshnode.engine.write.stalls import LOOK_S, STALLED_S_MAX
 from meshnode.git.disk.threads import finish_once_begun
-from meshnode.ports import Consistency, RefChange
+from meshnode.ports import Consistency, ImportSource, RefChange, WriteResult
 from meshnode.rpc.pipeline.forward import ELSEWHERE_WRITE, is_worth_elsewhere
 from tests.sim.memory_cluster import SETTINGS, MemoryCluster
 from tests.sim.plan import STALLS_FROM
@@ -217,3 +218,32 @@ def test_small_pushes_under_faults_and_disks_that_hang(runs: int) -> None:
     failed, counts = run_many(STALLS_FROM, runs, jobs=2)
     assert failed == []
     assert min(counts["fault: hanging_disk"], counts["small pushes handed over"]) > runs, counts
+
+
+@pytest.mark.parametrize("waits_for", ["its disk", "its client"])
+def test_an_import_is_given_up_after_a_minute_and_can_be_repeated_elsewhere(waits_for: str) -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual, second, _ = disks
+
+        async def pack(*, is_whole: bool) -> AsyncGenerator[bytes, None]:
+            yield b"PACK" + bytes(8) + A.encode()
+            if not is_whole:
+                await asyncio.Event().wait()
+
+        async def bring(node: str, *, is_whole: bool = True) -> WriteResult:
+            imports = cluster.engine(node).imports
+            async with aclosing(pack(is_whole=is_whole)) as data:
+                source = ImportSource(object_format="sha1", references={branch(1): A}, default_branch=None, pack=data)
+                return await imports.run(imports.create_from("a/new", source, default_branch=None, **KEYED))
+
+        disks[usual].hang()
+        begun_ms = cluster.clock.monotonic_ms()
+        with pytest.raises(OutcomeUnknown, match="hangs"):
+            await asyncio.wait_for(bring(usual, is_whole=waits_for == "its disk"), 3_600)
+        assert 0 < cluster.clock.monotonic_ms() - begun_ms - STALLED_S_MAX * 1_000 < KNOWN_MS + 2 * LOOK_S * 1_000
+        made = await bring(second)
+        disks[usual].resume()
+        await cluster.clock.sleep(KNOWN_MS)
+        assert (await cluster.wait_until_consistent("a/new")).repository == made.record.repository
+
+    play_on_disks(story)

@@ -7,7 +7,9 @@ published there is nothing, not even a name; a client that goes away before that
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Coroutine
 from dataclasses import dataclass
+from typing import Any, TypeVar
 
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import (
@@ -31,8 +33,11 @@ from meshnode.engine.write.api_writes import ApiWrites
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.edits import FIRST_BRANCHES, EditPlan
 from meshnode.engine.write.rounds import NameChange
+from meshnode.engine.write.stalls import STALLED_S_MAX, unless_stalled
 from meshnode.engine.write.writer import Draft, Request
 from meshnode.ports import ImportSource, Put, RefsSnapshot, WriteResult
+
+T = TypeVar("T")
 
 
 @dataclass(kw_only=True)
@@ -41,6 +46,17 @@ class ApiImports:
 
     writes: ApiWrites
     supervisor: Supervisor
+
+    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """All of an import, from opening its source on. Raises what it does; OutcomeUnknown where this node's disk hangs."""
+        task = self.supervisor.spawn("import", work)
+        return await unless_stalled(task, self._is_dispensable, abandon=lambda: True, patience_s=STALLED_S_MAX)
+
+    def _is_dispensable(self) -> bool:
+        """Whether this node's disk is stalled, and others can create a repository without it."""
+        own, membership = self.writes.writer.site.own, self.writes.writer.membership
+        homes = (home.replicas for home in membership.partitions().values() if not home.family)
+        return membership.is_stalled(own) and any(own in membership.dispensable(nodes, nodes) for nodes in homes)
 
     async def create_from(
         self,

@@ -75,18 +75,23 @@ class ApiOperations:
         record = await self.writer.records.find(target.repository)
         await self.writer.check_may_coordinate(record)
         key = record.key
-        async with (
-            own_faults_first(self.writer.replicas, key),  # a workshop borrows the replica's objects
-            self.workshops.open(key, record.object_format) as workshop,
-        ):
-            recipe = await self.recipes.prepare(operation, workshop, parts)
-            run = _Run(self, target, key, workshop, recipe)
-            return await unless_stalled(
-                self.supervisor.spawn("operation", run.run(record)),
-                partial(self.writer.is_dispensable, key, record),
-                abandon=run.abandon,
-                patience_s=STALLED_S_MAX if target.is_uploaded else 0,
-            )
+        run: _Run | None = None
+
+        async def work() -> OperationResult:
+            nonlocal run
+            async with (
+                own_faults_first(self.writer.replicas, key),  # a workshop borrows the replica's objects
+                self.workshops.open(key, record.object_format) as workshop,
+            ):
+                run = _Run(self, target, key, workshop, await self.recipes.prepare(operation, workshop, parts))
+                return await run.run(record)
+
+        return await unless_stalled(
+            self.supervisor.spawn("operation", work()),
+            partial(self.writer.is_dispensable, key, record),
+            abandon=lambda: run is None or run.abandon(),
+            patience_s=STALLED_S_MAX if target.is_uploaded else 0,
+        )
 
 
 class _Run:
@@ -103,7 +108,7 @@ class _Run:
         self._recipe = recipe
         self._delivery: Delivery | None = None
         self.is_abandoned = False
-        """Nobody waits any more, and the workshop is gone: no further attempt."""
+        """Nobody waits any more: no further attempt."""
 
     def abandon(self) -> bool:
         """Note that nobody waits any more; whether this may be cancelled, which it must not be while a round is on its way."""

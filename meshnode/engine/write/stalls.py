@@ -17,6 +17,8 @@ from meshnode.base.waits import ends_within
 T = TypeVar("T")
 
 LOOK_S: Final = 1.0
+LET_GO_S: Final = 0.1
+"""For a write that was waiting for its client, not for the disk, to let go of the stream: whoever gave it that closes it next."""
 STALLED_S_MAX: Final = 60
 """How long a write waits for its leader's disk where others could lead, but its client would have to send a stream again."""
 
@@ -41,5 +43,4 @@ async def unless_stalled(
     finally:
         if not write.done() and abandon():
             write.cancel()
-            if not stalled_s:
-                await asyncio.wait({write})
+            await asyncio.wait({write}, timeout=LET_GO_S if stalled_s else None)

@@ -37,30 +37,34 @@ class UrlImports:
 
         Raises as `Remotes.look` and `Imports.create_from`.
         """
-        remote = await self.remotes.look(url)
-        async with AsyncExitStack() as stack:
-            pack = None
-            if remote.references:
-                fetched = aclosing(self.remotes.fetch(remote, set(remote.references.values()), ()))
-                pack = await stack.enter_async_context(
-                    aclosing(_counted(await stack.enter_async_context(fetched), on_bytes))
+
+        async def work() -> tuple[WriteResult, tuple[str, ...]]:
+            remote = await self.remotes.look(url)
+            async with AsyncExitStack() as stack:
+                pack = None
+                if remote.references:
+                    fetched = aclosing(self.remotes.fetch(remote, set(remote.references.values()), ()))
+                    pack = await stack.enter_async_context(
+                        aclosing(_counted(await stack.enter_async_context(fetched), on_bytes))
+                    )
+                source = ImportSource(
+                    object_format=remote.object_format,
+                    references=remote.references,
+                    default_branch=remote.default_branch,
+                    pack=pack,
+                    left_out=remote.left_out,
                 )
-            source = ImportSource(
-                object_format=remote.object_format,
-                references=remote.references,
-                default_branch=remote.default_branch,
-                pack=pack,
-                left_out=remote.left_out,
-            )
-            result = await self.imports.create_from(
-                name,
-                source,
-                default_branch=default_branch,
-                request_key=request_key,
-                actor=actor,
-                mirror_of=url if is_mirror else "",
-            )
-        return result, source.left_out
+                result = await self.imports.create_from(
+                    name,
+                    source,
+                    default_branch=default_branch,
+                    request_key=request_key,
+                    actor=actor,
+                    mirror_of=url if is_mirror else "",
+                )
+            return result, source.left_out
+
+        return await self.imports.run(work())
 
 
 async def _counted(chunks: AsyncIterator[bytes], on_bytes: Callable[[int], None]) -> AsyncGenerator[bytes, None]:

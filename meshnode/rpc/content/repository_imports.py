@@ -44,7 +44,7 @@ class RepositoryImports:
     async def _upload(self, requests: AsyncIterator[Any], call: Call, local: LocalUpload) -> Answer:
         upload = await upload_of(requests)
         self.membership.settings().check_new_name(parse_repository_name(upload.header.name))
-        return await self.streams.upload(_ROUTE, upload, call, local)
+        return await self.streams.upload(_ROUTE, upload, call, lambda *asked: self.imports.run(local(*asked)))
 
     async def _create_from_bundle(self, first: Any, rest: AsyncIterator[Any], call: Call) -> Answer:
         async with aclosing(_data(rest)) as data:

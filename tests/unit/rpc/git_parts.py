@@ -130,6 +130,9 @@ class NoPreviews:
 class NoImports:
     """Imports, and unpacking for them, at a node that can lead no write."""
 
+    async def run(self, work):
+        return await work
+
     async def create_from(
         self,
         name: RepositoryName,

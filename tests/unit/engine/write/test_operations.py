@@ -1,4 +1,4 @@
-"""An operation whose caller has gone is not built again: its workshop is over, and would take a place that nobody gives back."""
+"""An operation whose caller has gone is not built again: nobody would hear of it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.write.operations import ApiOperations, _Moved, _Run
 from meshnode.engine.write.shared_rounds import NeedsGit
-from meshnode.engine.write.stalls import LOOK_S, STALLED_S_MAX
+from meshnode.engine.write.stalls import LET_GO_S, LOOK_S, STALLED_S_MAX
 from meshnode.engine.write.write_turns import WriteTurns
 from meshnode.git.disk.threads import finish_once_begun
 from tests.sim.virtual_time import run_virtual
@@ -71,8 +71,9 @@ async def test_only_a_first_attempt_that_waited_for_nobody_goes_by_the_record_th
     assert asked == [record, None, None]
 
 
+@pytest.mark.parametrize("step", ["upload", "attempt"])
 @pytest.mark.parametrize(("is_uploaded", "waited_s"), [(False, LOOK_S), (True, STALLED_S_MAX + LOOK_S)])
-def test_an_operation_at_a_disk_that_hangs_is_given_up_and_not_gone_on_with(is_uploaded, waited_s, monkeypatch):
+def test_an_operation_at_a_disk_that_hangs_is_given_up_and_not_gone_on_with(is_uploaded, waited_s, step, monkeypatch):
     async def story():
         works, supervisor, went_on = asyncio.Event(), Supervisor(), Mock()
 
@@ -86,14 +87,14 @@ def test_an_operation_at_a_disk_that_hangs_is_given_up_and_not_gone_on_with(is_u
             writer=writer,
             shared=None,
             workshops=Mock(open=lambda *_: nullcontext()),
-            recipes=AsyncMock(),
+            recipes=AsyncMock(**{"prepare": attempt} if step == "upload" else {}),
             supervisor=supervisor,
             places=KeyedLocks(),
         )
         begun_s = asyncio.get_running_loop().time()
         with pytest.raises(OutcomeUnknown):
             await asyncio.wait_for(operations.run(Mock(is_uploaded=is_uploaded), None), 3_600)
-        assert asyncio.get_running_loop().time() - begun_s == pytest.approx(waited_s)
+        assert asyncio.get_running_loop().time() - begun_s == pytest.approx(waited_s + LET_GO_S)
         works.set()
         await supervisor.drain("operation")
         went_on.assert_not_called()
