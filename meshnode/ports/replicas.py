@@ -21,6 +21,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.structs import struct
 from meshnode.core.accounts import ReplicaAccount
 from meshnode.core.round import ReplicaKey, Round
+from meshnode.core.tally import Tally
 
 
 @struct(kw_only=True)
@@ -52,6 +53,12 @@ class RefsSnapshot:
     object_format: str = "sha1"
     names: Sequence[RefName] = field(default=())
     """Names below `refs/` in byte order."""
+    tally: Tally | None = field(default=None, compare=False, repr=False)
+    """Of the values of `refs` and `peeled`, where they are many."""
+
+    def named(self) -> Collection[str]:
+        """The values that references hold, and what their tags lead to."""
+        return frozenset((*self.refs.values(), *self.peeled.values())) if self.tally is None else self.tally
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

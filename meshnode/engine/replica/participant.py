@@ -195,14 +195,17 @@ class Participant:
                     await disk.store.discard(key, round_.round_id)
                     return Vote(kind=VoteKind.REFUSED, generation=Generation(0), reason="no replica here")
                 position = position_of(state)
-                refs = {} if state is None or not state.generation else (await disk.reader.references(key)).refs
+                snapshot = None if state is None or not state.generation else await disk.reader.references(key)
+                refs = {} if snapshot is None else snapshot.refs
                 prepared = () if state is None else state.prepared
                 is_far = round_.base_generation - position.generation > REPLAYED_ROUNDS_MAX
                 will_fetch = is_far and self._is_repair_waiting(key)
                 effects = await in_background(
                     len(round_.edits), rules.on_prepare, position, prepared, round_, refs, will_fetch=will_fetch
                 )
-                if any(isinstance(effect, rules.Grant) for effect in effects) and await replicas.lacks(round_, refs):
+                if any(isinstance(effect, rules.Grant) for effect in effects) and await replicas.lacks(
+                    round_, snapshot
+                ):
                     await disk.store.discard(key, round_.round_id)
                     return Vote(kind=VoteKind.REFUSED, generation=position.generation, reason="an object is not here")
                 vote = await replicas.run(key, effects, position.generation)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Sequence
 from typing import Any, Final, TypeVar, assert_never
 
 from meshnode.base.background import in_background
@@ -23,7 +23,7 @@ from meshnode.base.errors import (
     OutcomeUnknown,
     ReplicaBehind,
 )
-from meshnode.base.ids import SYMBOLIC, Generation, ObjectId, RefName, RefValue, RoundId
+from meshnode.base.ids import SYMBOLIC, Generation, ObjectId, RoundId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ReplicationSettings
 from meshnode.core import participant as rules
@@ -43,6 +43,7 @@ from meshnode.ports import (
     Compare,
     PackStore,
     Put,
+    RefsSnapshot,
     ReplicaReader,
     ReplicaState,
     ReplicaStore,
@@ -224,7 +225,7 @@ class Replicas:
             self._on_edits(key)
         return state
 
-    async def lacks(self, round_: Round, refs: Mapping[RefName, RefValue]) -> bool:
+    async def lacks(self, round_: Round, snapshot: RefsSnapshot | None) -> bool:
         """Whether a round that brings no objects names one that this replica has not got, with all that it leads to.
 
         Equal references do not make equal objects: what nothing named any more when a replica was filled is not
@@ -233,7 +234,7 @@ class Replicas:
         """
         if round_.has_pack or round_.kind is not WriteKind.UPDATE:
             return False
-        unnamed = await in_background(len(round_.edits) + len(refs), _unnamed, round_, refs)
+        unnamed = await in_background(len(round_.edits), _unnamed, round_, snapshot.named() if snapshot else ())
         if not unnamed:
             return False
         try:
@@ -251,10 +252,10 @@ class Replicas:
         if round_.has_pack or round_.kind is not WriteKind.UPDATE:
             return False
         try:
-            refs = (await self.disk.reader.snapshot(round_.key)).refs
+            snapshot = await self.disk.reader.snapshot(round_.key)
         except ReplicaBehind:  # half applied: it was begun, so everything was here
             return False
-        return await self.lacks(round_, refs)
+        return await self.lacks(round_, snapshot)
 
     # ------------------------------------------------------------ what rounds left open
 
@@ -369,7 +370,7 @@ def position_of(state: ReplicaState | None) -> Position:
     return Position(Generation(0), None) if state is None else Position(state.generation, state.round_id)
 
 
-def _unnamed(round_: Round, refs: Mapping[RefName, RefValue]) -> list[ObjectId]:
-    """The objects that a round makes references name and that none of `refs` names yet."""
+def _unnamed(round_: Round, named: Collection[str]) -> list[ObjectId]:
+    """The objects that a round makes references name and that are not `named` yet."""
     new = {edit.new for edit in round_.edits if edit.new is not None and not edit.new.startswith(SYMBOLIC)}
-    return sorted(ObjectId(value) for value in new.difference(refs.values()))
+    return sorted(ObjectId(value) for value in new if value not in named)

@@ -6,6 +6,7 @@ which must not happen.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -77,7 +78,9 @@ class EditPlan:
         if self.is_head_chosen:
             return
         target = symbolic_target(self.snapshot.refs.get(HEAD, RefValue("")))
-        if any(name.startswith(BRANCHES) for name in self.snapshot.names):
+        names = self.snapshot.names
+        first = bisect_left(names, BRANCHES)
+        if first < len(names) and names[first].startswith(BRANCHES):
             return
         branches = {name for name in self.edits if name.startswith(BRANCHES)}
         if not branches or target in branches:

@@ -244,8 +244,8 @@ def _haves(made: Made, snapshot: RefsSnapshot) -> Sequence[ObjectId]:
 
     A recipe may have built on a commit that only lies here: of a deleted branch, or of a fork's parent. That has to travel.
     """
-    named = {*snapshot.refs.values(), *snapshot.peeled.values()}
-    if named.issuperset(made.haves):
+    named = snapshot.named()
+    if all(oid in named for oid in made.haves):
         return made.haves
     return sorted(ObjectId(value) for value in named if not value.startswith(SYMBOLIC))
 

@@ -128,7 +128,7 @@ class Connectivity:
                 return None
             linked |= {found.decode() for found in _LINKS.findall(content.partition(b"\n\n")[0])}
         outside = {oid for oid in linked if bytes.fromhex(oid) not in names}
-        return outside if outside <= set(references) else None
+        return outside if all(oid in references for oid in outside) else None
 
     async def _check_reachable(self, extra: set[bytes]) -> None:
         """Check that references reach what the pack leaves out: a walk over everything, which is rarely needed."""

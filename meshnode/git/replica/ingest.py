@@ -275,7 +275,7 @@ class GitIngest:
         except (RepositoryNotFound, ReplicaBehind):
             return None
 
-    async def _reference_ids(self) -> frozenset[str]:
+    async def _reference_ids(self) -> Collection[str]:
         """The ids that references hold, and what their tags lead to; none where they are not settled."""
         return await self._quarantine.replicas.reference_ids(self._quarantine.key) or frozenset()
 
@@ -289,7 +289,8 @@ class GitIngest:
             return False
         if snapshot.generation == self._checked_at:
             return True
-        if self._leans_on is not None and not self._leans_on.difference(snapshot.refs.values()):
+        named = snapshot.named()
+        if self._leans_on is not None and all(oid in named for oid in self._leans_on):
             return True
         history = self._quarantine.replicas.history(self._quarantine.key)
         rounds = await on_disk(history.after, self._checked_at, MOVES_MAX)

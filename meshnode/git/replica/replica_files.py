@@ -18,7 +18,6 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, MeshError, Overloaded, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, PartitionId, RefName, RefValue, RoundId
 from meshnode.base.keyed_locks import Held, Turn
@@ -41,7 +40,7 @@ from meshnode.git.replica.last_run import LastRunNotes
 from meshnode.git.replica.packed_keys import PackedKeys
 from meshnode.git.replica.recent_rounds import RecentRounds
 from meshnode.git.replica.request_keys import RequestKeys
-from meshnode.git.replica.snapshot import SNAPSHOTS_MAX, SnapshotCache, snapshot_after, snapshot_of
+from meshnode.git.replica.snapshot import SnapshotCache, snapshot_after, snapshot_of
 from meshnode.git.replica.state import decode_state, in_journal_order, state_after
 from meshnode.git.replica.stored_objects import StoredObjects
 from meshnode.git.replica.stores import Step
@@ -57,8 +56,6 @@ LOOKS: Final = 4
 RETRY_AFTER_MS: Final = 1_000
 STATES_KEPT: Final = 10_000
 """States in memory, of those used last: a kilobyte each. Others are in two small files."""
-REFERENCE_IDS_MAX: Final = 500_000
-"""Ids in the sets that small pushes are held against; about 100 bytes each, most of them shared with the snapshots."""
 KEYS_PER_STEP: Final = 200
 """Replicas that one step of a listing finds: each may cost a few reads of the disk, and a step cannot be broken off."""
 STEP_PAUSE_S: Final = 0.25
@@ -91,9 +88,6 @@ class ReplicaFiles:
         self._quarantine_count = 0
         self._replication = replication
         self._states: LruCache[ReplicaKey, ReplicaState] = LruCache(STATES_KEPT)
-        self._reference_ids: LruCache[ReplicaKey, tuple[RefsSnapshot, frozenset[str]]] = LruCache(
-            REFERENCE_IDS_MAX, weigh=lambda _, kept: min(len(kept[1]), REFERENCE_IDS_MAX), entries_max=SNAPSHOTS_MAX
-        )
         self._held: Held = {}
         self._alone: tuple[PartitionId | None, set[str]] = None, set()
         self._listing = asyncio.Lock()
@@ -353,18 +347,13 @@ class ReplicaFiles:
         if (state.generation, state.refs_digest) == (snapshot.generation, fork.refs_digest):
             self.snapshots.put(fork.key, snapshot_after(snapshot, fork.generation, (), {}))
 
-    async def reference_ids(self, key: ReplicaKey, *, is_alone: bool = False) -> frozenset[str] | None:
+    async def reference_ids(self, key: ReplicaKey, *, is_alone: bool = False) -> Collection[str] | None:
         """The ids that references hold, and what their tags lead to; None where references are not settled. `is_alone` as of `snapshot`."""
         try:
             snapshot = await self.snapshot(key, is_alone=is_alone)
         except (RepositoryNotFound, ReplicaBehind):
             return None
-        kept = self._reference_ids.get(key)
-        if kept is None or kept[0] is not snapshot:
-            count = len(snapshot.refs) + len(snapshot.peeled)
-            kept = snapshot, await in_background(count, _ids_in, snapshot)
-            self._reference_ids.put(key, kept)
-        return kept[1]
+        return snapshot.named()
 
     def read_files(self, key: ReplicaKey) -> ReplicaState | None:
         """What the files say, None for no replica; what a crash left of an applied round's record goes away.
@@ -438,7 +427,3 @@ class _Stepping(Turn):
 def _let_go(commands: GitCommands, lock: int) -> None:
     commands.withhold(lock)
     os.close(lock)
-
-
-def _ids_in(snapshot: RefsSnapshot) -> frozenset[str]:
-    return frozenset((*snapshot.refs.values(), *snapshot.peeled.values()))

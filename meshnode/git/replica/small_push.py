@@ -49,7 +49,7 @@ _PARENTS: Final = re.compile(rb"tree [0-9a-f]+\n((?:parent [0-9a-f]+\n)*)")
 class Surroundings(Protocol):
     """What a push may lean on, as its checks see it."""
 
-    async def references(self) -> frozenset[str] | None:
+    async def references(self) -> Collection[str] | None:
         """The ids that references hold; None where they are not settled."""
         ...
 
@@ -75,7 +75,7 @@ class ReplicaSurroundings:
     names: Sequence[RefName]
     """The references that the push changes."""
 
-    async def references(self) -> frozenset[str] | None:
+    async def references(self) -> Collection[str] | None:
         """The ids that its references hold."""
         return await self.replicas.reference_ids(self.key, is_alone=True)
 
@@ -172,7 +172,7 @@ class GitSmallPush:
         references = await self._around.references()
         if references is None:
             return False
-        return self._footing <= references or await self._find_footing()
+        return all(oid in references for oid in self._footing) or await self._find_footing()
 
     def lead_to(self, descendant: ObjectId) -> set[ObjectId]:
         """The commits that `descendant` leads to, up to the first ones that the push does not bring."""
@@ -241,7 +241,7 @@ class NamedTips:
         references = await self._around.references()
         if references is None:
             return False
-        if not self._footing <= references:
+        if not all(oid in references for oid in self._footing):
             footing = await find_footing_of(self._around.read, _NOTHING, self._tips, references, self._around.likely)
             if footing is None:
                 return False

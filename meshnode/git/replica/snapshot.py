@@ -6,19 +6,23 @@ A snapshot is never changed after it is made, so that a reader that holds one se
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 from meshnode.base.ids import HEAD, Generation, ObjectId, RefName, RefValue
 from meshnode.base.lru import LruCache
 from meshnode.core.refs import RefEdit, refs_after
 from meshnode.core.round import ReplicaKey
+from meshnode.core.tally import Tally
 from meshnode.ports import RefsSnapshot
 
 CACHED_REFS_MAX: Final = 2_000_000
-"""References kept in memory over all snapshots; about 300 bytes each, so 600 MB at the worst."""
+"""References kept in memory over all snapshots; about 350 bytes each, so 700 MB at the worst."""
 SNAPSHOTS_MAX: Final = 5_000
 """Snapshots kept in memory: the smallest takes a kilobyte, and a move or a backup reads those of all replicas."""
+TALLIED_MIN: Final = 200
+"""References from which on their values are counted once and kept count of; a set of fewer is made in 5 us."""
 
 _SORT_AGAIN: Final = 64
 """Edits from which on sorting the names again is cheaper than inserting each."""
@@ -34,6 +38,7 @@ def snapshot_of(
         peeled=peeled,
         object_format=object_format,
         names=sorted(name for name in refs if name != HEAD),
+        tally=_tally_of(refs, peeled),
     )
 
 
@@ -51,6 +56,7 @@ def snapshot_after(
             peeled=snapshot.peeled,
             object_format=snapshot.object_format,
             names=snapshot.names,
+            tally=snapshot.tally,
         )
     refs = refs_after(snapshot.refs, edits)
     names = _names_after(snapshot, refs, edits)
@@ -58,9 +64,28 @@ def snapshot_after(
     all_peeled = snapshot.peeled
     if peeled or not touched.isdisjoint(all_peeled):
         all_peeled = {name: oid for name, oid in snapshot.peeled.items() if name not in touched} | dict(peeled)
+    if snapshot.tally is None:
+        tally = _tally_of(refs, all_peeled)
+    else:
+        tally = snapshot.tally.after(
+            _values_of(touched, snapshot.refs, snapshot.peeled), _values_of(touched, refs, all_peeled)
+        )
     return RefsSnapshot(
-        generation=generation, refs=refs, peeled=all_peeled, object_format=snapshot.object_format, names=names
+        generation=generation,
+        refs=refs,
+        peeled=all_peeled,
+        object_format=snapshot.object_format,
+        names=names,
+        tally=tally,
     )
+
+
+def _tally_of(refs: Mapping[RefName, RefValue], peeled: Mapping[RefName, ObjectId]) -> Tally | None:
+    return None if len(refs) < TALLIED_MIN else Tally.of(chain(refs.values(), peeled.values()))
+
+
+def _values_of(names: Collection[RefName], *maps: Mapping[RefName, str]) -> list[str]:
+    return [values[name] for values in maps for name in names if name in values]
 
 
 def _names_after(
