@@ -24,19 +24,17 @@ from meshnode.base.errors import Corrupt
 from meshnode.base.ids import HEAD, ObjectId, RefName, symbolic_target
 from meshnode.core.refs import RefEdit
 from meshnode.git.disk import durable
+from meshnode.git.disk.file_bytes import FileBytes
 from meshnode.git.disk.files import read_file
 from meshnode.git.replica.journal import HASH_BYTES
+from meshnode.git.replica.packed_file import PackedFile
 from meshnode.git.replica.packs import PackFile, open_pack
 from meshnode.git.replica.ref_lock import RefLock
 
 EDITS_MAX: Final = 20
 """Most references that are written here: each costs an fsync, by git as well; of more the process is the smaller
 part."""
-PACKED_BYTES_MAX: Final = 4 << 20
-"""Largest packed-refs that is read whole where a reference is not loose: about 60,000 references, 1 ms."""
 _BRANCHES: Final = "refs/heads/"
-_PARTS_MIN: Final = 3
-"""Fewest parts of a name that is a reference: "refs/heads" is none that others could be in the way of."""
 
 
 def write_loose_refs(git_dir: Path, object_format: str, edits: Sequence[RefEdit], pack: str) -> bool:
@@ -97,52 +95,27 @@ def are_in(edits: Sequence[RefEdit], opening: AbstractContextManager[PackFile]) 
 def _are_at_start(git_dir: Path, edits: Sequence[RefEdit]) -> bool:
     """Whether each reference is at its edit's `old`, and none that is new is in the way of another."""
     try:
-        loose = {edit.name: read_file(f"{git_dir}/{edit.name}") for edit in edits}
+        loose = {edit: read_file(f"{git_dir}/{edit.name}") for edit in edits}
     except IsADirectoryError:
         return False
-    packed = None
-    if None in loose.values():
-        data = _read_packed(git_dir)
-        if data is None:
-            return False
-        packed = _Packed(data)
-    for edit in edits:
-        text = loose[edit.name]
-        if text is not None:
-            value: str | None = text.decode("ascii", "replace").rstrip()
-        else:
-            assert packed is not None
-            value = packed.value(edit.name)
-            if value is None and packed.is_in_the_way(edit.name):
-                return False
-        if value != edit.old:
-            return False
-    return True
-
-
-def _read_packed(git_dir: Path) -> bytes | None:
-    """What packed-refs holds; None where it is so large that git, which looks into its middle, is faster."""
+    if any(text is not None and text.decode("ascii", "replace").rstrip() != edit.old for edit, text in loose.items()):
+        return False
+    others = [edit for edit, text in loose.items() if text is None]
+    if not others:
+        return True
     try:
-        with (git_dir / "packed-refs").open("rb") as file:
-            data = file.read(PACKED_BYTES_MAX + 1)
+        with FileBytes(f"{git_dir}/packed-refs") as data:
+            packed = PackedFile(data)
+            return all(_is_packed_at_start(packed, edit) for edit in others)
     except FileNotFoundError:
-        return b""
-    return data if len(data) <= PACKED_BYTES_MAX else None
+        return all(edit.old is None for edit in others)
+    except Corrupt:
+        return False
 
 
-class _Packed:
-    """What packed-refs says of single references."""
-
-    def __init__(self, data: bytes) -> None:
-        self._data = data
-
-    def value(self, name: str) -> str | None:
-        """Where a reference is; None where it is not there."""
-        end = self._data.find(f" {name}\n".encode())
-        return None if end < 0 else self._data[self._data.rfind(b"\n", 0, end) + 1 : end].decode("ascii", "replace")
-
-    def is_in_the_way(self, name: str) -> bool:
-        """Whether a reference needs this one's name as a directory, or is what this one needs as a directory."""
-        parts = name.split("/")
-        above = ("/".join(parts[:length]) for length in range(_PARTS_MIN, len(parts)))
-        return f" {name}/".encode() in self._data or any(self.value(one) is not None for one in above)
+def _is_packed_at_start(packed: PackedFile, edit: RefEdit) -> bool:
+    name = edit.name.encode()
+    value = packed.value(name)
+    if edit.old is None:
+        return value is None and not packed.is_in_the_way(name)
+    return value == edit.old.encode()

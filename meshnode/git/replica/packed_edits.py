@@ -25,7 +25,7 @@ from meshnode.git.disk import durable
 from meshnode.git.disk.files import not_gone, read_file, sync_directory
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.known_targets import Opening, Refs, find_tags, no_pack
-from meshnode.git.replica.loose_refs import PACKED_BYTES_MAX
+from meshnode.git.replica.packed_file import HEADER
 from meshnode.git.replica.packed_lines import PackedLines
 from meshnode.git.replica.packs import open_pack
 from meshnode.git.replica.ref_lock import RefLock
@@ -36,8 +36,9 @@ EDITS_MIN: Final = 4
 BYTES_PER_EDIT: Final = 128 << 10
 """Size of packed-refs for each edit up to which it is written anew, about 1,600 references: reading and writing so many
 costs what one loose file does."""
+PACKED_BYTES_MAX: Final = 16 << 20
+"""Largest packed-refs that is written anew here, about 240,000 references: it is in memory three times."""
 PACKED_REFS: Final = "packed-refs"
-HEADER: Final = b"# pack-refs with: peeled fully-peeled sorted \n"
 TAG_BYTES_MAX: Final = 64 << 10
 """Longest annotated tag that is read for what it leads to."""
 TAGS_MAX: Final = 8

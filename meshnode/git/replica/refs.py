@@ -34,9 +34,9 @@ from meshnode.core.refs import RefEdit
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import read_file, remove_tree, sync_directory
 from meshnode.git.disk.layout import NO_HEAD
+from meshnode.git.replica.packed_file import HEADER
 from meshnode.git.replica.ref_lock import RefLock
 
-_PACKED_HEADER: Final = b"# pack-refs with: peeled fully-peeled sorted \n"
 _HEX: Final = {"sha1": re.compile(r"[0-9a-f]{40}\Z"), "sha256": re.compile(r"[0-9a-f]{64}\Z")}
 LOCK_WAIT_S: Final = 1.0
 """How long a lock of somebody's git is waited for; packing 50,000 references takes 0.1 s. One that stays is looked into
@@ -127,7 +127,7 @@ def format_packed(refs: Mapping[RefName, RefValue], peeled: Mapping[RefName, Obj
         for name in sorted(refs)
         if name != HEAD and not refs[name].startswith(SYMBOLIC)
     ]
-    return _PACKED_HEADER + "".join(lines).encode()
+    return HEADER + "".join(lines).encode()
 
 
 def list_loose(git_dir: Path) -> tuple[list[RefName], list[str]]:
@@ -192,7 +192,7 @@ def _raise(error: OSError) -> None:
 def remove_all_refs(git_dir: Path) -> None:
     """Leave a repository without references and HEAD, durably. Repeatable."""
     with _locked(git_dir / "packed-refs") as file:
-        file.write(_PACKED_HEADER)
+        file.write(HEADER)
     for path in (git_dir / "refs").iterdir():
         remove_tree(path)
     durable.make_directory(git_dir / "refs" / "heads")

@@ -16,7 +16,8 @@ from meshnode.base.ids import RefName, RefValue, symbolic
 from meshnode.core.refs import RefEdit
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Change
-from meshnode.git.replica.loose_refs import EDITS_MAX, PACKED_BYTES_MAX, write_loose_refs
+from meshnode.git.replica.loose_refs import EDITS_MAX, write_loose_refs
+from meshnode.git.replica.packed_file import HEADER
 from tests.adapters.git.sample import commit, git
 
 NAMES = ["a", "a/b", "a/b/c", "b", "b-", "x/y", "x/z"]
@@ -135,18 +136,17 @@ def test_what_is_not_plain_is_left_to_git(repository: Repository) -> None:
     assert not repository.write(edit("refs/heads/a", None, first))
 
 
-def test_very_many_packed_references_are_looked_up_by_git(repository: Repository) -> None:
-    first = repository.commits[0]
-    line = f"{first} refs/x/{{:07}}\n"
-    most = PACKED_BYTES_MAX // len(line.format(0))
+def test_very_many_packed_references_need_no_git_where_they_are_sorted(repository: Repository) -> None:
+    first, second, *_ = repository.commits
+    lines = "".join(f"{first} refs/x/{number:07}\n" for number in range(100_000)).encode()
     packed = repository.path / "packed-refs"
-    packed.write_text("".join(map(line.format, range(most))))
-    assert repository.write(edit("refs/heads/a", None, first))
-    assert repository.write(edit(f"refs/x/{most - 1:07}", first, repository.commits[1]))
-    with packed.open("a") as file:
-        file.write(line.format(most) * 2)
+    packed.write_bytes(HEADER + lines)
+    assert repository.write(edit("refs/heads/a", None, first), edit("refs/x/0071234", first, second))
+    for name in ("refs/x/0012345", "refs/x/0012345/below"):
+        assert not repository.write(edit(name, None, second))
+    packed.write_bytes(lines)
     assert not repository.write(edit("refs/heads/b", None, first))
-    assert repository.write(edit("refs/heads/a", first, repository.commits[1])), "a loose one needs no look at them"
+    assert repository.write(edit("refs/heads/a", first, second)), "a loose one needs no look at them"
 
 
 def test_a_lock_of_somebody_else_stays_and_is_not_waited_for(repository: Repository) -> None:

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from meshnode.core.refs import RefEdit
-from meshnode.git.replica.packed_edits import BYTES_PER_EDIT, EDITS_MIN, HEADER, write_together
+from meshnode.git.replica.packed_edits import BYTES_PER_EDIT, EDITS_MIN, write_together
+from meshnode.git.replica.packed_file import HEADER
 from meshnode.git.replica.refs import sync_loose
 from tests.adapters.git.replica.test_loose_refs import Repository, edit, failing
 from tests.adapters.git.sample import git
