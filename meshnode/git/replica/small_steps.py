@@ -43,6 +43,10 @@ PACKED_REFS_MAX: Final = 2_000
 """Most references of a replica whose packed-refs goes through the log, each time as a whole."""
 PACKED_BYTES_MAX: Final = 1 << 20
 """The same in bytes, for names that are very long."""
+REFS_PER_EDIT: Final = 1_000
+"""References for each edit of a round from which on its own get a file each: fewer than `packed_edits.BYTES_PER_EDIT` holds, or git would get what lies between."""
+LOOSE_MAX: Final = 128
+"""Most references of a round that get a file each; all are open at once."""
 CROWD: Final = 4
 """Steps in one batch from which on writers wait for each other's files."""
 _NAME_BYTES_MAX: Final = 250
@@ -132,7 +136,7 @@ class SmallSteps:
     def _lock_refs(self, held: ExitStack, round_: Round, objects: Sequence[FileState]) -> _Locked | None:
         """Lock what a round changes of the references until `held` ends; None unless they are where it starts."""
         git_dir = self._layout.repository(round_.key)
-        if not _is_packed(round_.edits):
+        if not self._is_packed(round_):
             locks = lock_at_start(held, git_dir, round_.edits)
             return None if locks is None else (_plan_refs(round_.edits), locks)
         packed = lock_packed(held, git_dir, round_.edits, _opening(round_, objects), PACKED_BYTES_MAX)
@@ -145,13 +149,22 @@ class SmallSteps:
         """Whether both steps are likely to go by the log: else the second would sync what the first has not."""
         if round_.inherited or not self._redo.is_open():
             return False
-        if _is_packed(round_.edits):
+        if self._is_packed(round_):
             known = self._replicas.snapshots.peek(round_.key)
             if not round_.base_generation or known is None or len(known.refs) + len(round_.edits) > PACKED_REFS_MAX:
                 return False
             if any(edit.name == HEAD for edit in round_.edits):
                 return False
         return all(_is_plain(edit) for edit in round_.edits if edit.name != HEAD)
+
+    def _is_packed(self, round_: Round) -> bool:
+        """Whether packed-refs is written anew: for a reference that goes and may stand there; for many, unless it has far more."""
+        edits = round_.edits
+        if any(edit.new is None and edit.name != HEAD for edit in edits):
+            return True
+        if len(edits) < EDITS_MIN:
+            return False
+        return len(edits) > LOOSE_MAX or len(self._replicas.references_before(round_)) < REFS_PER_EDIT * len(edits)
 
     def _base_of(self, round_: Round) -> Refs:
         """The references that a round begins with, where they are few and in memory; else none."""
@@ -202,11 +215,6 @@ def _opening(round_: Round, objects: Sequence[FileState]) -> Opening:
     if not objects:
         return no_pack(round_.object_format)
     return partial(open_pack_of, objects[0].data or b"", objects[1].data or b"", HASH_BYTES[round_.object_format])
-
-
-def _is_packed(edits: Sequence[RefEdit]) -> bool:
-    """Whether packed-refs is written anew: for many references, and for one that goes and may stand there."""
-    return len(edits) >= EDITS_MIN or any(edit.new is None and edit.name != HEAD for edit in edits)
 
 
 def _only_moves(round_: Round) -> bool:

@@ -68,6 +68,7 @@ class Walk:
         peeled = {name: self._story.peeled[oid] for name, oid in writes.refs.items() if oid in self._story.peeled}
         lines = [line.split() for line in git(path, "show-ref", "--dereference").stdout.splitlines()]
         assert {name[:-3]: oid for oid, name in lines if name.endswith("^{}")} == snapshot.peeled == peeled
+        assert set(snapshot.named()) == {*writes.refs.values(), *peeled.values()}
         state = (await stores.reader.inspect(KEY, is_deep=False)).state
         assert (state.generation, state.round_id, state.prepared) == (*writes.base, ())
         (last,) = await stores.reader.history(KEY, Generation(state.generation - 1))
@@ -87,7 +88,10 @@ class Walk:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_a_replica_is_what_its_rounds_made_it(tmp_path, seed):
+async def test_a_replica_is_what_its_rounds_made_it(tmp_path, seed, monkeypatch):
+    if seed % 2:  # as with very many references
+        monkeypatch.setattr("meshnode.git.replica.small_steps.REFS_PER_EDIT", 0)
+        monkeypatch.setattr("meshnode.git.replica.snapshot.TALLIED_MIN", 0)
     walk = Walk(tmp_path, seed)
     durable.observe(walk.see)
     try:

@@ -98,6 +98,22 @@ async def test_a_replica_with_many_references_needs_no_git_for_one_more(crowded:
     assert await edit(crowded, {"refs/heads/new": crowded.tip})
 
 
+async def test_a_shared_round_leaves_the_packed_references_alone_where_they_are_far_more(
+    crowded: Node, monkeypatch
+) -> None:
+    monkeypatch.setattr(small_steps, "PACKED_REFS_MAX", 1)
+    monkeypatch.setattr(small_steps, "REFS_PER_EDIT", 0.5)
+    names = [*MANY[:3], "refs/heads/new/one", "refs/heads/new/two"]
+    await crowded.stores.reader.snapshot(KEY)
+    await crowded.apply(await crowded.vote(*names))
+    assert crowded.syncs() == 2 * crowded.log()
+    for name in names:
+        (crowded.path / name).write_bytes(b"")  # what a power cut may leave
+    assert not (crowded.path / "packed-refs").exists()
+    crowded.start()
+    assert stock_refs(crowded.path) == crowded.writes.refs
+
+
 @pytest.mark.parametrize("target", ["tree", "nothing"])
 async def test_what_is_no_commit_is_left_to_git(crowded: Node, target: str) -> None:
     oid = "1" * 40
