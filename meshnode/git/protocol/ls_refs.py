@@ -15,7 +15,7 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import HEAD, SYMBOLIC, RefName
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.process.pktline import FLUSH, chomp
-from meshnode.git.protocol.advertisement import encode_name, frame_line, resolve
+from meshnode.git.protocol.advertisement import encode_name, format_references, frame_line, resolve
 from meshnode.ports import RefsSnapshot
 
 PREFIXES_MAX: Final = 65_536
@@ -62,8 +62,10 @@ def format_answer(snapshot: RefsSnapshot, wanted: LsRefs) -> bytes:
     lines: list[str] = []
     if not wanted.prefixes or any(HEAD.encode().startswith(prefix) for prefix in wanted.prefixes):
         lines.append(_line(snapshot, HEAD, wanted))
+    peeled = snapshot.peeled if wanted.has_peeled else {}
     for start, end in _ranges(snapshot.names, wanted.prefixes):
-        lines.extend(_line(snapshot, name, wanted) for name in snapshot.names[start:end])
+        names = snapshot.names[start:end]
+        lines += format_references(snapshot.refs, peeled, names, lambda name: _line(snapshot, name, wanted))
     return encode_name("".join(lines)) + FLUSH
 
 

@@ -106,6 +106,16 @@ def test_advertisement_is_the_one_git_sends(repository: Path, version: int) -> N
     )
 
 
+@pytest.mark.parametrize("at_once", [1, 2, 3])
+async def test_plain_references_among_others_are_told_as_git_does(repository: Path, at_once: int, monkeypatch) -> None:
+    monkeypatch.setattr("meshnode.git.protocol.advertisement._AT_ONCE", at_once)
+    snapshot = read_snapshot(repository)
+    assert protocol_of(repository).advertise(snapshot, 0) == real_advertisement(repository, 0)
+    for arguments in ([], ["peel", "symrefs"]):
+        request = ls_refs_request(arguments, snapshot.object_format)
+        assert await our_answer(repository, snapshot, request) == real_answer(repository, request)
+
+
 @pytest.mark.parametrize("version", [0, 1, 2])
 def test_advertisement_of_an_empty_repository_is_the_one_git_sends(unborn: Path, version: int) -> None:
     assert protocol_of(unborn).advertise(read_snapshot(unborn), version) == real_advertisement(unborn, version)
