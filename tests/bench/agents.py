@@ -15,6 +15,7 @@ from tests.bench.api_load import ApiLoad
 from tests.bench.clients import seconds_of_git
 from tests.bench.measure import Row, interleave, processor_s
 from tests.bench.push_load import PushLoad
+from tests.bench.refs import crowd
 from tests.bench.run import Bench
 from tests.e2e.cluster import git
 
@@ -31,6 +32,7 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=30, is_thin=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=20, is_thin=True, is_varied=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=12, is_thin=True, is_lifelike=True, rounds=2, aim="told")
+    _compare(bench, writers=32, pushes=10, references=1_000 if bench.is_quick else 100_000, rounds=2, aim="told")
     _compare_api(bench, writers=32, writes=12)
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=6, repositories=32, aim="at most 0.5x, then 0.25x")
@@ -100,6 +102,7 @@ def _compare(
     pushes: int,
     aim: str,
     repositories: int = 1,
+    references: int = 0,
     is_roaming: bool = False,
     is_thin: bool = False,
     is_varied: bool = False,
@@ -115,6 +118,7 @@ def _compare(
     where = f"{each.get(repositories, f'over {repositories} repositories')}, {pushes} in a row{', to the nodes by turns' * is_roaming}"
     where += ", edits as deltas" * is_thin + ", references asked for, amends, branches made and deleted" * is_varied
     where += ", of shallow clones, a file of 200 KB among them" * is_lifelike
+    where += f", among {references:,} references" if references else ""
     slugs = [
         f"agents/{writers}-{pushes}-{repositories}{'-roaming' * is_roaming}{'-lifelike' * is_lifelike}/{number}"
         for number in range(repositories)
@@ -131,6 +135,8 @@ def _compare(
     }
     for way, load in loads.items():
         load.begin(ports[way])
+    if references:
+        crowd(bench, slugs[0], references)
     pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
     spent: list[float] = []
     spent_in_all: list[float] = []

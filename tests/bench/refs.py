@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
+from meshnode.git.replica.packed_file import HEADER
 from meshnode.v1 import ref_pb2
 from tests.bench.client import BenchClient
 from tests.bench.clients import seconds_of_git
@@ -74,9 +76,22 @@ def fill(bench: Bench, name: str, count: int) -> None:
     commits = [git("commit-tree", tree, "-m", f"commit {n}", cwd=path).stdout.strip() for n in range(_COMMITS)]
     refspecs = [f"{commit}:{_ref(number)}" for number, commit in enumerate(commits)]
     git("push", "--quiet", bench.cluster.url(1, name), *refspecs, cwd=path)
-    for start in range(_COMMITS, count, _PER_PUSH):
+    _send_references(bench, name, commits, _COMMITS, count)
+
+
+def crowd(bench: Bench, name: str, count: int) -> None:
+    """More references to the first commit of a repository that both servers have."""
+    path = bench.baseline.path(name)
+    commit = git("rev-parse", "main", cwd=path).stdout.strip()
+    lines = sorted(f"{commit} {_ref(number)}\n" for number in range(count))
+    (path / "packed-refs").write_bytes(HEADER + "".join(lines).encode())
+    _send_references(bench, name, [commit], 0, count)
+
+
+def _send_references(bench: Bench, name: str, commits: Sequence[str], first: int, count: int) -> None:
+    for start in range(first, count, _PER_PUSH):
         numbers = range(start, min(start + _PER_PUSH, count))
-        body = push_commands(*((ZERO, commits[number % _COMMITS], _ref(number)) for number in numbers))
+        body = push_commands(*((ZERO, commits[number % len(commits)], _ref(number)) for number in numbers))
         answer = send(
             bench.cluster.http_port(1),
             "POST",
