@@ -294,12 +294,20 @@ class Clients:
             if answer.ending is not Ending.OPEN:
                 break
             await asyncio.sleep(0.3)
+            if operation.kind.startswith("push") and name in self.ids and self._is_undone(actor, name, changes):
+                break  # whoever pushes the same then means it (ADR 7), and this client does not
         self._check_done(actor, changes)
         if name in self.ids:
             if answer.generation:
                 self._reach(operation.client, self.ids[name], answer.generation)
             for change in changes:
                 self._remember(operation, name, change)
+
+    def _is_undone(self, actor: str, name: str, changes: list[Change]) -> bool:
+        """Whether a write took effect, and others have put its references back."""
+        auditor = self._world.auditor
+        refs = auditor.truths[self.ids[name]].refs[-1]
+        return actor in auditor.rounds_of and all(refs.get(RefName(one.ref)) == one.expected for one in changes)
 
     async def _pick(self, operation: Operation, name: str, number: int) -> NodeId:
         nodes = list(self._world.disks)

@@ -21,6 +21,7 @@ FLOOR: Final = 125
 SHARE_S: Final = 15
 FAILED_ONCE: Final = {
     63853: "the run itself takes a torn replica for lost, which a first look has set aside and could not list yet",
+    65543: "the run itself sends a push again that another client has undone",
     105298: "a create that is repeated after its name changed hands makes a second repository",
     1015779: "a vote counts though its replica was lost and filled again meanwhile",
     1021497: "the run itself asks a node whom it would ask before that can have heard who is up",
