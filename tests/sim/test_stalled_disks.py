@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import replace
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from meshnode.engine.replica.disk_watch import BEAT_MS
 from meshnode.engine.write.lone_writers import IN_A_ROW
 from meshnode.engine.write.slow_leader import KEEP_ALIVE_S
 from meshnode.engine.write.stalls import LOOK_S, STALLED_S_MAX
+from meshnode.engine.write.url_imports import UrlImports
 from meshnode.git.disk.threads import finish_once_begun
 from meshnode.ports import Consistency, ImportSource, RefChange, WriteResult
 from meshnode.rpc.pipeline.forward import ELSEWHERE_WRITE, is_worth_elsewhere
@@ -245,5 +247,18 @@ def test_an_import_is_given_up_after_a_minute_and_can_be_repeated_elsewhere(wait
         disks[usual].resume()
         await cluster.clock.sleep(KNOWN_MS)
         assert (await cluster.wait_until_consistent("a/new")).repository == made.record.repository
+
+    play_on_disks(story)
+
+
+def test_so_is_an_import_from_a_url_that_hangs_before_anything_came() -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual = next(iter(disks))
+        remotes = Mock(look=disks[usual].behind(AsyncMock()))
+        imports = UrlImports(imports=cluster.engine(usual).imports, remotes=remotes)
+        disks[usual].hang()
+        with pytest.raises(OutcomeUnknown, match="hangs"):
+            async with asyncio.timeout(2 * STALLED_S_MAX):
+                await imports.run("a/new", "https://git.example.org/a", default_branch=None, on_bytes=Mock(), **KEYED)
 
     play_on_disks(story)
