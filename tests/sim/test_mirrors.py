@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -141,5 +144,39 @@ def test_a_mirror_that_is_deleted_rests_and_follows_again_when_it_is_brought_bac
         assert await cluster.read("n2", NAME, TOPIC) == B
         await cluster.clock.sleep(LONG_MS)
         assert await cluster.read("n2", NAME, TOPIC) == C
+
+    play(story)
+
+
+@pytest.mark.parametrize("step", ["look", "fetch"])
+def test_a_node_that_was_held_up_does_not_take_it_back_to_what_it_saw_before(step: str) -> None:
+    async def story(cluster: MemoryCluster, elsewhere: Elsewhere) -> None:
+        is_held, is_let_go = asyncio.Event(), asyncio.Event()
+
+        async def hold(at: str) -> None:
+            if at == step:
+                is_held.set()
+                await is_let_go.wait()
+
+        async def look(url: str) -> RemoteRepository:
+            seen = await elsewhere.look(url)
+            await hold("look")
+            return seen
+
+        async def fetch(*arguments):
+            await hold("fetch")
+            async for data in elsewhere.fetch(*arguments):
+                yield data
+
+        elsewhere.references[TOPIC] = C
+        former = replace(cluster.engine("n3").mirrors, remotes=Mock(look=look, fetch=fetch))
+        late = asyncio.create_task(former.update(await cluster.record(NAME), URL))
+        await is_held.wait()
+        elsewhere.references[TOPIC] = A
+        await cluster.clock.sleep(LONG_MS)
+        assert await cluster.read("n1", NAME, TOPIC) == A
+        is_let_go.set()
+        assert not await late
+        assert await cluster.read("n1", NAME, TOPIC) == A
 
     play(story)

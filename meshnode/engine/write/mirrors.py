@@ -4,8 +4,9 @@
                                                    --> fetch what is new --> one round: references as they are over there
 
 A mirror takes no other writes (`engine/write/ref_policy.py`), so nothing that somebody pushed is ever undone. Where two nodes take
-themselves for the one that leads, one round wins and the other finds nothing left to do. A server that shows nothing where
-there was something is not followed: it is more often broken than emptied.
+themselves for the one that leads, or one was held up by its disk or a slow fetch, the first round wins: who looked before that
+round writes nothing, for what it saw may be older. A server that shows nothing where there was something is not followed: it is
+more often broken than emptied.
 """
 
 from __future__ import annotations
@@ -104,11 +105,11 @@ class Mirrors:
             if record is None or record.state is not RepositoryState.ACTIVE or not self._is_led_here(record):
                 return
             at = await self.writer.records.read(record.key)
-            if not at.config.mirror_of:
+            if at.record is None or not at.config.mirror_of:
                 return
             failure = ""
             try:
-                if await self.update(record, at.config.mirror_of):
+                if await self.update(at.record, at.config.mirror_of):
                     log.info("mirror_updated", extra={"repository": record.name})
             except MeshError as error:
                 failure = str(error)[:FAILURE_CHARACTERS_MAX]
@@ -127,9 +128,9 @@ class Mirrors:
         return next((node for node in nodes if membership.takes_work(node)), None) == self.site.own
 
     async def update(self, record: Record, url: str) -> bool:
-        """Make a repository's references what they are at `url`; whether they were others.
+        """Make a repository's references what they are at `url`; whether they were changed.
 
-        Raises as `Remotes.look` and `Writer.write`.
+        Nothing is written once there is a later round than that of `record`. Raises as `Remotes.look` and `Writer.write`.
         """
         remote = await self.remotes.look(url)
         _, snapshot = await self.writer.base(record.key)
@@ -145,7 +146,8 @@ class Mirrors:
 
         async def draft(at: RecordAt, snapshot: RefsSnapshot, has_pack: bool) -> Draft | None:
             assert at.record is not None
-            edits = await _plan(snapshot, remote) if at.config.mirror_of == url else ()
+            is_current = at.config.mirror_of == url and at.record.generation == record.generation
+            edits = await _plan(snapshot, remote) if is_current else ()
             return Draft(kind=WriteKind.UPDATE, name=at.record.name, edits=edits, has_pack=has_pack) if edits else None
 
         async def request() -> Request:
