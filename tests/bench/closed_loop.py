@@ -14,6 +14,7 @@ from itertools import cycle
 from typing import Final
 
 TIMEOUT_S: Final = 120
+_PIECE_BYTES: Final = 120 << 10
 _LENGTH: Final = re.compile(rb"\r\ncontent-length: *(\d+)")
 
 OnAnswer = Callable[[bytes | OSError, float], None]
@@ -49,11 +50,11 @@ class _Client:
     ):
         self._selector, self._requests, self._on_answer = selector, zip(cycle(ports), requests), on_answer
         self._sockets: dict[int, socket.socket] = {}
-        self._port, self._answer, self._began = 0, b"", 0.0
+        self._port, self._answer, self._began = 0, bytearray(), 0.0
 
     def send_next(self) -> None:
         for port, request in self._requests:
-            self._port, self._answer, self._began = port, b"", time.perf_counter()
+            self._port, self._answer, self._began = port, bytearray(), time.perf_counter()
             try:
                 (self._sockets.get(port) or self._connect()).sendall(request)
                 return
@@ -68,15 +69,16 @@ class _Client:
                 self._close(port)
             return
         try:
-            piece = ready.recv(1 << 16)
+            piece = ready.recv(_PIECE_BYTES)
         except OSError:
             piece = b""
         self._answer += piece
-        head, is_there, rest = self._answer.partition(b"\r\n\r\n")
-        body = _body_of(head.lower(), rest) if is_there else None
+        end = self._answer.find(b"\r\n\r\n")
+        head = bytes(self._answer[: max(end, 0)]).lower()
+        body = _body_of(head, self._answer, end + 4) if head else None
         if body is None and piece:
             return
-        if b"\r\nconnection: close" in head.lower():
+        if b"\r\nconnection: close" in head:
             self._close(self._port)
         self._end(ConnectionError(f"the answer broke off: {self._answer[:300]!r}") if body is None else body)
         self.send_next()
@@ -98,15 +100,17 @@ class _Client:
             one.close()
 
 
-def _body_of(head: bytes, rest: bytes) -> bytes | None:
-    """The body, with a length or in chunks; None until all of it has come."""
+def _body_of(head: bytes, answer: bytearray, start: int) -> bytes | None:
+    """The body, which begins at `start`, with a length or in chunks; None until all of it has come."""
     if length := _LENGTH.search(head):
-        return rest if len(rest) >= int(length[1]) else None
-    body = b""
-    while True:
-        line, is_whole, rest = rest.partition(b"\r\n")
-        if not is_whole or len(rest) < (size := int(line, 16)) + 2:
-            return None
-        if not size:
-            return body
-        body, rest = body + rest[:size], rest[size + 2 :]
+        return bytes(answer[start:]) if len(answer) - start >= int(length[1]) else None
+    if not answer.endswith(b"0\r\n\r\n"):
+        return None
+    chunks = []
+    with memoryview(answer) as view:
+        while (end := answer.find(b"\r\n", start)) >= 0:
+            if not (size := int(answer[start:end], 16)):
+                return b"".join(chunks)
+            chunks.append(view[end + 2 : end + 2 + size])
+            start = end + size + 4
+    return None
