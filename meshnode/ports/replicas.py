@@ -21,6 +21,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.structs import struct
 from meshnode.core.accounts import ReplicaAccount
 from meshnode.core.round import ReplicaKey, Round
+from meshnode.core.stretches import Stretch
 from meshnode.core.tally import Tally
 
 
@@ -55,6 +56,8 @@ class RefsSnapshot:
     """Names below `refs/` in byte order."""
     tally: Tally | None = field(default=None, compare=False, repr=False)
     """Of the values of `refs` and `peeled`, where they are many."""
+    stretches: Sequence[Stretch] = field(default=(), compare=False, repr=False)
+    """Of `names`, where they are many."""
 
     def named(self) -> Collection[str]:
         """The values that references hold, and what their tags lead to."""

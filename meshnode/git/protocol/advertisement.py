@@ -10,12 +10,13 @@ Source: gitprotocol-pack(5), gitprotocol-capabilities(5), gitprotocol-v2(5), git
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from typing import Final
 
 from meshnode.base.errors import InvalidRequest
-from meshnode.base.ids import HEAD, SYMBOLIC, ObjectId, RefName, RefValue, symbolic_target, zero_oid
+from meshnode.base.ids import HEAD, SYMBOLIC, RefName, RefValue, symbolic_target, zero_oid
 from meshnode.git.process.pktline import FLUSH, format_packet
+from meshnode.git.protocol.reference_lines import ReferenceLines, encode_name, frame_line
 from meshnode.ports import RefsSnapshot
 
 _NO_REFERENCES: Final = "capabilities^{}"
@@ -23,8 +24,6 @@ _NO_REFERENCES: Final = "capabilities^{}"
 out of the empty answer to a fetch."""
 _SYMREF_DEPTH_MAX: Final = 5
 """Longest chain of symbolic references that is followed; git too takes a longer one for a loop."""
-_AT_ONCE: Final = 256
-"""References whose lines are made together."""
 
 _UPLOAD_CAPABILITIES: Final = (
     "multi_ack thin-pack side-band side-band-64k ofs-delta shallow deepen-since deepen-not deepen-relative"
@@ -33,20 +32,6 @@ _UPLOAD_CAPABILITIES: Final = (
 _RECEIVE_CAPABILITIES: Final = (
     "report-status report-status-v2 delete-refs side-band-64k quiet atomic ofs-delta push-options"
 )
-
-
-def encode_name(name: str) -> bytes:
-    """A reference name as git's bytes; one that did not come as UTF-8 gets its own bytes back."""
-    return name.encode("utf-8", "surrogateescape")
-
-
-def frame_line(line: str) -> str:
-    """A line of text as a pkt-line that `encode_name` is still to be applied to.
-
-    Encoding many of them at once halves the time that a list takes.
-    """
-    size = len(line) if line.isascii() else len(encode_name(line))
-    return f"{size + 5:04x}{line}\n"
 
 
 def resolve(refs: Mapping[RefName, RefValue], name: RefName) -> tuple[RefName, RefValue | None]:
@@ -113,36 +98,10 @@ def _advertisement(snapshot: RefsSnapshot, capabilities: str, *, is_for_fetch: b
         line = frame_line(f"{oid} {name}")
         return line + frame_line(f"{peeled[target]} {name}^{{}}") if target in peeled else line
 
-    head = lines_of(HEAD) if is_for_fetch else ""
-    texts = [text for text in (head, *format_references(refs, peeled, snapshot.names, lines_of)) if text]
-    if not texts:
+    head = encode_name(lines_of(HEAD)) if is_for_fetch else b""
+    below = ReferenceLines(snapshot, lines_of, peeling="line" if is_for_fetch else "").between(0, len(snapshot.names))
+    pieces = [piece for piece in (head, *below) if piece]
+    if not pieces:
         return None
-    first, _, others = texts[0].partition("\n")
-    texts[0] = frame_line(f"{first[4:]}\0{capabilities}") + others
-    return b"".join([*map(encode_name, texts), FLUSH])
-
-
-def format_references(
-    refs: Mapping[RefName, RefValue],
-    peeled: Mapping[RefName, ObjectId],
-    names: Sequence[RefName],
-    lines_of: Callable[[RefName], str],
-) -> Iterator[str]:
-    """What `lines_of` gives for all names, some at a time. It is not asked where that is a line of id and name for each.
-
-    Stock git asks for all references before each push, and each round makes them new.
-    """
-    for start in range(0, len(names), _AT_ONCE):
-        some = names[start : start + _AT_ONCE]
-        text = _plain_lines(refs, some) if not peeled or peeled.keys().isdisjoint(some) else None
-        yield text or "".join(map(lines_of, some))
-
-
-def _plain_lines(refs: Mapping[RefName, RefValue], names: Sequence[RefName]) -> str | None:
-    """Lines made without a step of the interpreter for each; None where a name is not ASCII, or symbolic: no name has a colon."""
-    values, lengths = [*map(refs.__getitem__, names)], [*map(len, names)]
-    sizes = {length: f"{length + len(values[0]) + 6:04x}" for length in set(lengths)}
-    parts = ["", "", " ", "", "\n"] * len(names)
-    parts[0::5], parts[1::5], parts[3::5] = map(sizes.__getitem__, lengths), values, names
-    text = "".join(parts)
-    return text if text.isascii() and ":" not in text else None
+    first, _, others = pieces[0].partition(b"\n")
+    return b"".join([format_packet(first[4:] + f"\0{capabilities}\n".encode()), others, *pieces[1:], FLUSH])

@@ -15,7 +15,8 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import HEAD, SYMBOLIC, RefName
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.process.pktline import FLUSH, chomp
-from meshnode.git.protocol.advertisement import encode_name, format_references, frame_line, resolve
+from meshnode.git.protocol.advertisement import resolve
+from meshnode.git.protocol.reference_lines import ReferenceLines, encode_name, frame_line
 from meshnode.ports import RefsSnapshot
 
 PREFIXES_MAX: Final = 65_536
@@ -59,14 +60,15 @@ def parse_arguments(arguments: Sequence[bytes]) -> LsRefs:
 
 def format_answer(snapshot: RefsSnapshot, wanted: LsRefs) -> bytes:
     """The references `wanted` asks for, with the final flush."""
-    lines: list[str] = []
+    pieces: list[bytes] = []
     if not wanted.prefixes or any(HEAD.encode().startswith(prefix) for prefix in wanted.prefixes):
-        lines.append(_line(snapshot, HEAD, wanted))
-    peeled = snapshot.peeled if wanted.has_peeled else {}
+        pieces.append(encode_name(_line(snapshot, HEAD, wanted)))
+    lines = ReferenceLines(
+        snapshot, lambda name: _line(snapshot, name, wanted), peeling="attribute" if wanted.has_peeled else ""
+    )
     for start, end in _ranges(snapshot.names, wanted.prefixes):
-        names = snapshot.names[start:end]
-        lines += format_references(snapshot.refs, peeled, names, lambda name: _line(snapshot, name, wanted))
-    return encode_name("".join(lines)) + FLUSH
+        pieces += lines.between(start, end)
+    return b"".join([*pieces, FLUSH])
 
 
 def _ranges(names: Sequence[RefName], prefixes: Sequence[bytes]) -> list[tuple[int, int]]:

@@ -23,7 +23,8 @@ from meshnode.base.errors import InvalidRequest, Overloaded
 from meshnode.base.ids import HEAD, ObjectId, RefName, is_zero, parse_object_id, parse_ref_name
 from meshnode.config import PushSettings
 from meshnode.git.process.pktline import FLUSH, Band, Marker, PacketReader, chomp, format_band, format_packet
-from meshnode.git.protocol.advertisement import encode_name, format_receive_advertisement
+from meshnode.git.protocol.advertisement import format_receive_advertisement
+from meshnode.git.protocol.reference_lines import encode_name
 from meshnode.git.protocol.rendered import RenderedCache
 from meshnode.ports import CommandResult, Push, PushCommand, RefsSnapshot
 

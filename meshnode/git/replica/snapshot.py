@@ -14,16 +14,21 @@ from meshnode.base.ids import HEAD, Generation, ObjectId, RefName, RefValue
 from meshnode.base.lru import LruCache
 from meshnode.core.refs import RefEdit, refs_after
 from meshnode.core.round import ReplicaKey
+from meshnode.core.stretches import Stretch, divide, stretches_after
 from meshnode.core.tally import Tally
 from meshnode.ports import RefsSnapshot
 
 CACHED_REFS_MAX: Final = 2_000_000
-"""References kept in memory over all snapshots; about 350 bytes each, so 700 MB at the worst."""
+"""References kept in memory over all snapshots; about 350 bytes each, and 80 for its line once git has asked: 860 MB at the worst."""
 SNAPSHOTS_MAX: Final = 5_000
 """Snapshots kept in memory: the smallest takes a kilobyte, and a move or a backup reads those of all replicas."""
 TALLIED_MIN: Final = 200
 """References from which on their values are counted once and kept count of; a set of fewer is made in 5 us."""
+DIVIDED_MIN: Final = 512
+"""References from which on a round leaves stretches of them as they were."""
 
+_DIVIDE_AGAIN: Final = 8
+"""Where more than one of so many references changes, finding the place of each costs more than it saves."""
 _SORT_AGAIN: Final = 64
 """Edits from which on sorting the names again is cheaper than inserting each."""
 
@@ -32,13 +37,15 @@ def snapshot_of(
     generation: Generation, refs: Mapping[RefName, RefValue], peeled: Mapping[RefName, ObjectId], object_format: str
 ) -> RefsSnapshot:
     """Make a snapshot of a whole map of references."""
+    names = sorted(name for name in refs if name != HEAD)
     return RefsSnapshot(
         generation=generation,
         refs=refs,
         peeled=peeled,
         object_format=object_format,
-        names=sorted(name for name in refs if name != HEAD),
+        names=names,
         tally=_tally_of(refs, peeled),
+        stretches=_stretches_of(names),
     )
 
 
@@ -57,6 +64,7 @@ def snapshot_after(
             object_format=snapshot.object_format,
             names=snapshot.names,
             tally=snapshot.tally,
+            stretches=snapshot.stretches,
         )
     refs = refs_after(snapshot.refs, edits)
     names = _names_after(snapshot, refs, edits)
@@ -77,7 +85,21 @@ def snapshot_after(
         object_format=snapshot.object_format,
         names=names,
         tally=tally,
+        stretches=_stretches_after(snapshot, refs, names, touched),
     )
+
+
+def _stretches_of(names: Sequence[RefName]) -> Sequence[Stretch]:
+    return () if len(names) < DIVIDED_MIN else divide(len(names))
+
+
+def _stretches_after(
+    snapshot: RefsSnapshot, refs: Mapping[RefName, RefValue], names: Sequence[RefName], touched: Collection[RefName]
+) -> Sequence[Stretch]:
+    if not snapshot.stretches or len(touched) > len(names) // _DIVIDE_AGAIN:
+        return _stretches_of(names)
+    steps = ((name, (name in refs) - (name in snapshot.refs)) for name in touched if name != HEAD)
+    return stretches_after(snapshot.stretches, [(bisect_left(snapshot.names, name), step) for name, step in steps])
 
 
 def _tally_of(refs: Mapping[RefName, RefValue], peeled: Mapping[RefName, ObjectId]) -> Tally | None:

@@ -108,7 +108,7 @@ def test_advertisement_is_the_one_git_sends(repository: Path, version: int) -> N
 
 @pytest.mark.parametrize("at_once", [1, 2, 3])
 async def test_plain_references_among_others_are_told_as_git_does(repository: Path, at_once: int, monkeypatch) -> None:
-    monkeypatch.setattr("meshnode.git.protocol.advertisement._AT_ONCE", at_once)
+    monkeypatch.setattr("meshnode.core.stretches.USUAL_SIZE", at_once)
     snapshot = read_snapshot(repository)
     assert protocol_of(repository).advertise(snapshot, 0) == real_advertisement(repository, 0)
     for arguments in ([], ["peel", "symrefs"]):
