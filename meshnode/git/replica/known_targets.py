@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
 from functools import cache, partial
+from itertools import compress
 from typing import Final
 
 from meshnode.base.errors import Corrupt
@@ -40,7 +41,7 @@ def find_tags(edits: Sequence[RefEdit], opening: Opening, base: Refs, are_commit
         return None
     edits = [edit for edit in edits if edit.new is not None]
     if not are_in(edits, opening()):
-        tips = {value for name, value in base.items() if name.startswith(_BRANCHES)}
+        tips = _tips_among({edit.new for edit in edits}, base)
         edits = [edit for edit in edits if edit.new not in tips]
         older = _not_brought(edits, opening)
         edits = [edit for edit in edits if ObjectId(edit.new or "") not in older]
@@ -50,6 +51,17 @@ def find_tags(edits: Sequence[RefEdit], opening: Opening, base: Refs, are_commit
         with opening() as pack:
             return [edit for edit in others if pack.kind_of(ObjectId(edit.new or "")) == "tag"]
     return []
+
+
+def _tips_among(values: Collection[RefValue | None], base: Refs) -> set[RefValue]:
+    """Those that branches name. The interpreter takes a step only for references that name one of them, until all are found."""
+    tips: set[RefValue] = set()
+    for name in compress(base, map(values.__contains__, base.values())):
+        if name.startswith(_BRANCHES):
+            tips.add(base[name])
+            if len(tips) == len(values):
+                break
+    return tips
 
 
 def _not_brought(edits: Sequence[RefEdit], opening: Opening) -> set[ObjectId]:
