@@ -33,6 +33,8 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=20, is_thin=True, is_varied=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=12, is_thin=True, is_lifelike=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=10, references=1_000 if bench.is_quick else 100_000, rounds=2, aim="told")
+    many = 1_000 if bench.is_quick else 30_000
+    _compare(bench, writers=32, pushes=8, is_thin=True, is_varied=True, references=many, rounds=2, aim="told")
     _compare_api(bench, writers=32, writes=12)
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=6, repositories=32, aim="at most 0.5x, then 0.25x")
