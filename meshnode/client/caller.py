@@ -281,6 +281,8 @@ class _Attempts:
                 if left_ms <= self._least_s() * 1000:
                     return
                 yield channel, left_ms
+                if isinstance(self._last, Overloaded) and "ref" in self._last.fields:
+                    break  # its line is at the repository's leader, whom every node would ask
                 self._nodes.put_last(channel)
 
     def _least_s(self) -> float:

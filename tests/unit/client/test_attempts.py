@@ -57,3 +57,9 @@ def test_a_write_that_may_have_taken_effect_is_asked_after_to_the_end_of_its_tim
 def test_a_read_is_asked_again_however_late():
     _, times_s = call("find_ref", pb.FindRefRequest(repository="a/b"), [(29, BUSY), (0.5, BUSY)], 30_000)
     assert times_s == [0, 29, 29.5]
+
+
+def test_a_full_line_at_a_reference_is_not_asked_for_at_other_nodes_before_the_pause():
+    full = Overloaded("too many operations wait for this reference", ref="refs/heads/main", retry_after_ms=8_000)
+    assert write([(0, full)] * 3) == (Overloaded, [0, 8, 16, 16])
+    assert write([(0, BUSY)] * 6) == (Overloaded, [0, 0, 1, 1, 2, 2, 2])
