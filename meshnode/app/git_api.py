@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from meshnode.app.parts import NodeParts
-from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.ground.system import SystemEntropy
 from meshnode.engine.write.operations import ApiOperations
 from meshnode.engine.write.recipes import RecipeBook
+from meshnode.engine.write.reference_turns import ReferenceTurns
 from meshnode.git.build.previews import GitMergePreviews
 from meshnode.git.read.commit_sources import open_commits
 from meshnode.git.read.contents import GitContents
@@ -71,5 +71,5 @@ def _make_operations(parts: NodeParts, revisions: Revisions) -> ApiOperations:
         workshops=parts.workshops,
         recipes=RecipeBook(revisions=revisions, settings=config.operations),
         supervisor=engine.supervisor,
-        places=KeyedLocks(config.limits),
+        places=ReferenceTurns(config.limits),
     )

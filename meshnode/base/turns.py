@@ -17,9 +17,10 @@ _Line: TypeAlias = OrderedDict[asyncio.Future[None], None]
 class Turns:
     """By key; nothing is kept of one that nobody has a turn at."""
 
-    def __init__(self, *, at_once: int, turn_ms: int) -> None:
+    def __init__(self, *, at_once: int, turn_ms: int | None) -> None:
+        """`turn_ms` None: turns last until they are ended."""
         self._at_once = at_once
-        self._turn_s = turn_ms / 1_000
+        self._turn_s = None if turn_ms is None else turn_ms / 1_000
         self._taken: Counter[Hashable] = Counter()
         self._waiting: dict[Hashable, OrderedDict[str, _Line]] = {}
         """The parties that wait, the next one first; none has an empty line."""
@@ -44,16 +45,18 @@ class Turns:
             self._taken[key] += 1
         else:
             await self._wait(key, party, loop.create_future())
+        is_over = False
         timer: asyncio.TimerHandle | None
 
         def end() -> None:
-            nonlocal timer
+            nonlocal is_over, timer
             if timer is not None:
                 timer.cancel()
-                timer = None
+            if not is_over:
+                is_over, timer = True, None
                 self._hand_on(key)
 
-        timer = loop.call_later(self._turn_s, end)
+        timer = None if self._turn_s is None else loop.call_later(self._turn_s, end)
         return end
 
     async def _wait(self, key: Hashable, party: str, turn: asyncio.Future[None]) -> None:

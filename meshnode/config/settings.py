@@ -162,7 +162,7 @@ class LimitSettings:
     packs_per_node: int = 64
     """Upload-packs and receive-packs at once on the node."""
     queue_per_repository: int = 64
-    """Requests waiting for a place or for the write slot of one repository."""
+    """Requests waiting for a place or for the write slot of one repository; four times as many operations may wait for one reference."""
     queue_wait_ms: int = 30_000
     """How long one waits for a place before it is refused."""
     fetch_ms_max: int = 3_600_000

@@ -15,7 +15,7 @@ RETRY_AFTER_MS: Final = 1_000
 
 
 class KeyedLocks:
-    """One lock a key (a replica, a reference of one), made on demand and forgotten when nobody holds or waits for it."""
+    """One lock a key (a replica), made on demand and forgotten when nobody holds or waits for it."""
 
     def __init__(self, limits: LimitSettings | None = None) -> None:
         """With `limits`, their queue bounds how many wait for one key, and how long; without, nothing does."""
@@ -29,10 +29,6 @@ class KeyedLocks:
             Overloaded: too many wait already, or the wait took too long; nothing was done.
         """
         return Turn(self._held, key) if self._limits is None else _BoundedTurn(self._held, key, self._limits)
-
-    def is_held(self, key: Hashable) -> bool:
-        """Whether somebody holds the key's lock."""
-        return key in self._held
 
     def waiting(self) -> int:
         """How many hold or wait, over all keys."""

@@ -3,7 +3,7 @@
     upload -> workshop (blobs) -> place of the branch -> [ references as they are -> recipe -> pack -> a push's way ]
                                                        ^-------- moved meanwhile, nothing expected --------+
 
-Operations on one reference wait for each other here, so that those which expect nothing of it do not undo each
+Operations on one reference wait for each other (`reference_turns.py`), so that those which expect nothing of it do not undo each
 other's work over and over; pushes and other coordinators may still be faster, which is what the rebuilding is for.
 A client that goes away before its round is sent takes everything with it; after that the round ends by itself.
 """
@@ -23,7 +23,6 @@ from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.records import RecordAt
-from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.replica.own_faults import own_faults_first
 from meshnode.engine.write.delivery import Delivery, MakeDeliveryDraft
@@ -31,6 +30,7 @@ from meshnode.engine.write.edits import EditPlan
 from meshnode.engine.write.recipe_context import Base, Made, Recipe
 from meshnode.engine.write.recipes import RecipeBook
 from meshnode.engine.write.ref_policy import check_edits
+from meshnode.engine.write.reference_turns import ReferenceTurns
 from meshnode.engine.write.shared_rounds import NeedsGit, SharedRounds
 from meshnode.engine.write.stalls import STALLED_S_MAX, unless_stalled
 from meshnode.engine.write.writer import Draft, Request, Writer
@@ -66,7 +66,7 @@ class ApiOperations:
     workshops: Workshops
     recipes: RecipeBook
     supervisor: Supervisor
-    places: KeyedLocks
+    places: ReferenceTurns
 
     async def run(
         self, target: Target, operation: OperationRequest, parts: AsyncIterator[FilePart] | None = None
@@ -120,9 +120,9 @@ class _Run:
 
     async def run(self, record: Record) -> OperationResult:
         """`record` was read for this operation; it will do for the first attempt, unless another one writes before."""
-        places, place = self._operations.places, (self._key, self._target.ref)
-        known = None if places.is_held(place) else record
-        async with places.hold(place), self._writer.turns.take(self._key, self._target.actor):
+        places, key, target = self._operations.places, self._key, self._target
+        known = None if places.is_taken(key, target.ref) else record
+        async with places.take(key, target.ref, target.actor), self._writer.turns.take(key, target.actor):
             for attempt in range(1, ATTEMPTS_MAX + 1):
                 try:
                     return await self._attempt(known if attempt == 1 else None)

@@ -11,9 +11,9 @@ import pytest
 
 from meshnode.base.errors import Fenced, MeshError, OutcomeUnknown
 from meshnode.config import LimitSettings
-from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.write.operations import ApiOperations, _Moved, _Run
+from meshnode.engine.write.reference_turns import ReferenceTurns
 from meshnode.engine.write.shared_rounds import NeedsGit
 from meshnode.engine.write.stalls import LET_GO_S, LOOK_S, STALLED_S_MAX
 from meshnode.engine.write.write_turns import WriteTurns
@@ -23,7 +23,9 @@ from tests.unit.wire.samples import KEY, some_record
 
 
 def some_operations():
-    return SimpleNamespace(writer=SimpleNamespace(turns=WriteTurns(LimitSettings())), places=KeyedLocks())
+    return SimpleNamespace(
+        writer=SimpleNamespace(turns=WriteTurns(LimitSettings())), places=ReferenceTurns(LimitSettings())
+    )
 
 
 async def test_an_operation_is_built_within_a_turn():
@@ -89,7 +91,7 @@ def test_an_operation_at_a_disk_that_hangs_is_given_up_and_not_gone_on_with(is_u
             workshops=Mock(open=lambda *_: nullcontext()),
             recipes=AsyncMock(**{"prepare": attempt} if step == "upload" else {}),
             supervisor=supervisor,
-            places=KeyedLocks(),
+            places=ReferenceTurns(LimitSettings()),
         )
         begun_s = asyncio.get_running_loop().time()
         with pytest.raises(OutcomeUnknown):
