@@ -37,7 +37,7 @@ async def merge_commits(
     workers: WorkerPool, repository: Path, ours: ObjectId, theirs: ObjectId, *, is_kept: bool
 ) -> KnownMerge:
     """Merge two commits of a repository as far as that is possible without git."""
-    answer = await workers.ask(repository, "merge_commits", ours, theirs, is_kept)
+    answer = await workers.ask(repository, "merge_commits", ours, theirs, is_kept, is_for_write=is_kept)
     if answer is None:
         return KnownMerge()
     relation = MergeRelation.of(ours, theirs, ObjectId(answer["base"]))
@@ -48,7 +48,7 @@ async def merge_trees(
     workers: WorkerPool, repository: Path, base: ObjectId | None, ours: ObjectId, theirs: ObjectId
 ) -> WorkerMerge | None:
     """Do to `ours` what `theirs` did to `base` (None: an empty tree); None where only git can tell what comes of it."""
-    answer = await workers.ask(repository, "merge_trees", base, ours, theirs, True)
+    answer = await workers.ask(repository, "merge_trees", base, ours, theirs, True, is_for_write=True)
     return None if answer is None else _merge(answer)
 
 

@@ -36,6 +36,8 @@ WAITING_MAX: Final = 64
 """Questions that wait for a worker."""
 WAIT_MS: Final = 20
 """What a question may wait for a worker, and then for its answer, before git is asked; most take less than one."""
+PATIENCE: Final = 10
+"""Times as long that a question of a write waits. Git would need a workshop and two processes for it, when the machine is busy already."""
 DEADLINE_MS: Final = 10_000
 LIFETIME_MS: Final = 600_000
 FRESH_MS: Final = LIFETIME_MS - 2 * DEADLINE_MS
@@ -96,10 +98,10 @@ class WorkerPool:
         for process in list(self._processes):
             await process.kill()
 
-    async def ask(self, repository: Path, what: str, *given: Given) -> Any:
+    async def ask(self, repository: Path, what: str, *given: Given, is_for_write: bool = False) -> Any:
         """What a worker says of a repository's objects; None where git is to be asked.
 
-        `what` and `given` are as `git/worker/main.py` has them; every text is an object id.
+        `what` and `given` are as `git/worker/main.py` has them; every text is an object id. One that `is_for_write` has `PATIENCE`.
         """
         now = asyncio.get_running_loop().time()
         if any(isinstance(one, str) and len(one) != OID_DIGITS for one in given):
@@ -109,20 +111,21 @@ class WorkerPool:
         if self._idle.empty() and self._ready == self._count < self._workers_max and now >= self._rests_until:
             self._count += 1
             self._run(self._start())
-        worker = await self._next_idle() if self._idle.empty() else self._idle.get_nowait()
+        wait_s = self._wait_s * (PATIENCE if is_for_write else 1)
+        worker = await self._next_idle(wait_s) if self._idle.empty() else self._idle.get_nowait()
         if worker is None:
             return None
         asking = self._run(self._ask(worker, repository, what, given))
-        done, _ = await asyncio.wait([asking], timeout=self._wait_s)
+        done, _ = await asyncio.wait([asking], timeout=wait_s)
         return asking.result() if done else None
 
-    async def _next_idle(self) -> _Worker | None:
+    async def _next_idle(self, wait_s: float) -> _Worker | None:
         """The next worker that comes free; None where none does in time."""
         if not self._ready or self._waiting >= WAITING_MAX:
             return None
         self._waiting += 1
         try:
-            async with asyncio.timeout(self._wait_s):
+            async with asyncio.timeout(wait_s):
                 return await self._idle.get()
         except TimeoutError:
             return None

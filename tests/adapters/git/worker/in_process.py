@@ -15,6 +15,6 @@ class InProcess:
     def __init__(self) -> None:
         self._stores = ObjectStores()
 
-    async def ask(self, repository: Path, what: str, *given):
+    async def ask(self, repository: Path, what: str, *given, **_):
         question = {"objects": str(repository / "objects"), "birth": [1], "what": what, "given": given}
         return json.loads(json.dumps(answer(self._stores, json.loads(json.dumps(question)))))

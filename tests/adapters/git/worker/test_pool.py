@@ -245,3 +245,14 @@ def is_running(pid: int) -> bool:
         return Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[0] != "Z"
     except (FileNotFoundError, ProcessLookupError):
         return False
+
+
+async def test_a_write_waits_for_an_answer_that_a_read_does_without(line: Line, pool: WorkerPool, monkeypatch) -> None:
+    monkeypatch.setattr("meshnode.git.worker.pool.PATIENCE", 1_000)
+    await line.answer(pool)
+    (worker,) = children()
+    os.kill(worker, signal.SIGSTOP)
+    writes = asyncio.gather(*(pool.ask(line.path, "merge_base", *line.commits[1:3], is_for_write=True) for _ in "ab"))
+    assert [await line.ask(pool), await line.ask(pool)] == [None, None]
+    os.kill(worker, signal.SIGCONT)
+    assert await writes == [line.commits[0]] * 2
