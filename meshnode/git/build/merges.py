@@ -62,10 +62,12 @@ class GitMerges:
 
     async def relate(self, ours: ObjectId, theirs: ObjectId) -> MergeRelation:
         """How two commits lie to each other."""
-        base = await self.workers.ask(await self.workshop.source(), "merge_base", ours, theirs)
+        base = await self.workers.ask(await self.workshop.source(), "merge_base", ours, theirs, is_for_write=True)
         if base is not None:
             return MergeRelation.of(ours, theirs, ObjectId(base))
-        done = await self.workshop.git(["merge-base", ours, theirs], what="find a merge base", expected={0, 1})
+        done = await self.workshop.git(
+            ["merge-base", ours, theirs], what="find a merge base", expected={0, 1}, only_reads=True
+        )
         return MergeRelation.of(ours, theirs, ObjectId(done.stdout.decode().strip()) if done.stdout else None)
 
     async def merge(
@@ -111,6 +113,7 @@ class GitMerges:
                 f"{upstream}...{tip}",
             ],
             what="list commits",
+            only_reads=True,
         )
         found = [ObjectId(line) for line in done.stdout.decode().split()]
         if len(found) > count_max:

@@ -297,13 +297,16 @@ class GitWorkshop:
         environment: Mapping[str, str] = _NOTHING,
         expected: Collection[int] = _OK,
         config: Sequence[str] = (),
+        only_reads: bool = False,
     ) -> Completed:
         """Run git in the workshop; exit codes in `expected` are answers. `what` completes "git could not ...".
+
+        What `only_reads` runs in the `source`, so that what is built afterwards may still be held in memory.
 
         Raises:
             InvalidRequest, Corrupt, Overloaded: git gave another exit code.
         """
-        directory = await self.directory()
+        directory = await (self.source() if only_reads else self.directory())
         done = await self.commands.run(
             args,
             git_dir=directory,

@@ -24,7 +24,7 @@ from meshnode.git.process.queries import Queries
 from meshnode.git.read.ancestry import GitAncestry
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.worker.pool import WorkerPool
-from meshnode.ports import Favour, MergePreview, MergeRelation
+from meshnode.ports import Favour, MergePreview, MergeRelation, NewCommit, Person
 from tests.adapters.git.build.merge_histories import FILE, Commits, Tree
 from tests.adapters.git.sample import git
 from tests.adapters.git.worker.in_process import InProcess
@@ -266,3 +266,17 @@ async def test_steps_go_on_from_trees_of_the_workshop_whoever_wrote_them(site: S
         back = (await workshop.merges.merge_trees(newer, third.tree, base)).tree
         names = git("ls-tree", "-r", "--name-only", back, path=workshop.place).split()
         assert names == [b"a/new", b"a/x", b"b/y", b"text"]
+
+
+async def test_questions_about_commits_make_no_directory_until_something_is_written(site: Site) -> None:
+    new, newer, unrelated = (site.oids[name] for name in ("new", "newer", "unrelated"))
+    async with site.workshops.open(KEY, site.object_format) as workshop:
+        assert await workshop.merges.list_picks(new, newer, 10) == [newer]
+        assert await workshop.merges.relate(new, unrelated) is MergeRelation.UNRELATED
+        assert list(site.incoming.iterdir()) == []
+        who = Person(name="Ada", email="", seconds=0)
+        made = await workshop.write_commit(
+            NewCommit(tree=site.tree("base"), parents=[newer], author=who, committer=who, message=b"back")
+        )
+        assert workshop.built(made).keys() == {made}
+        assert await workshop.merges.list_picks(new, made, 10) == [newer, made]
