@@ -253,13 +253,14 @@ class PackStore(Protocol):
         *,
         commits: Collection[ObjectId] = (),
         names: Sequence[RefName] = (),
+        near: Sequence[ObjectId] = (),
         catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         """Take a whole pack in without git, where it is plain: it brings all of `tips`, git's checks would find nothing in it,
         and references surely lead to what it leaves out. None: ask `open_ingest`, which has the last word.
 
         Where `data` is b"", or a pack without objects, references surely lead to all tips. What was `Built` is checked as a pack is.
-        `names`: the references that it changes.
+        `names`: the references that it changes. `near`: commits that it may have files and directories of; those that no reference names are passed over.
 
         `catch_up` is awaited before anything is asked of the replica's references or objects; what it raises goes to the caller.
 

@@ -237,10 +237,13 @@ class _Packs:
         *,
         commits: Collection[ObjectId] = (),
         names: Sequence[RefName] = (),
+        near: Sequence[ObjectId] = (),
         catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         await self._process.gate()
-        return await self._inner.read_small(key, round_id, data, tips, commits=commits, names=names, catch_up=catch_up)
+        return await self._inner.read_small(
+            key, round_id, data, tips, commits=commits, names=names, near=near, catch_up=catch_up
+        )
 
     async def read_first(
         self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()

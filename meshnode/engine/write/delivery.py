@@ -192,8 +192,12 @@ class Delivery:
         make_request: Callable[[], Awaitable[Request]],
         *,
         deleted: Sequence[RefName] = (),
+        near: Sequence[ObjectId] = (),
     ) -> WriteResult | None:
-        """Write together with others, where that is allowed. Raises NeedsGit: nothing was done, and `run` may follow; else as `run`."""
+        """Write together with others, where that is allowed. `near` as of `PackStore.read_small`.
+
+        Raises NeedsGit: nothing was done, and `run` may follow; else as `run`.
+        """
         writer, packs, key = self._writer, self._writer.replicas.disk.packs, self.key
         names = [*(edit.name for edit in edits), *deleted]
 
@@ -208,7 +212,7 @@ class Delivery:
         writer.peers.begin_write(key.repository)
         try:
             async with own_faults_first(writer.replicas, key):
-                small = await self._read_small(data, edits, names)
+                small = await self._read_small(data, edits, names, near)
                 write = SmallWrite(
                     pack=small,
                     names=names,
@@ -225,12 +229,14 @@ class Delivery:
             packs.release_small(key, self.round_id)
             writer.peers.end_write(key.repository)
 
-    async def _read_small(self, data: bytes | Built, edits: Sequence[RefEdit], names: Sequence[RefName]) -> SmallPush:
+    async def _read_small(
+        self, data: bytes | Built, edits: Sequence[RefEdit], names: Sequence[RefName], near: Sequence[ObjectId]
+    ) -> SmallPush:
         """What comes, checked in memory. Raises NeedsGit, PackRefused."""
         tips, commits = new_tips(edits)
         try:
             small = await self._writer.replicas.disk.packs.read_small(
-                self.key, self.round_id, data, tips, commits=commits, names=names, catch_up=self._catch_up
+                self.key, self.round_id, data, tips, commits=commits, names=names, near=near, catch_up=self._catch_up
             )
         except InvalidRequest as error:
             raise PackRefused(error.message, **error.fields) from error

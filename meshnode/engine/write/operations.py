@@ -216,7 +216,7 @@ class _Run:
             return await delivery.run(None, edits, draft, self._request, shared=shared)
         if shared.is_allowed and (built := self._workshop.built(made.new)) is not None:
             with suppress(NeedsGit):
-                return await delivery.share(shared, built, edits, draft, self._request)
+                return await delivery.share(shared, built, edits, draft, self._request, near=made.haves)
             if self.is_abandoned:
                 raise _Moved
         async with aclosing(self._workshop.pack(made.new, _haves(made, base.snapshot))) as pack:  # type: ignore[type-var]

@@ -32,7 +32,7 @@ class Made:
     has_objects: bool = False
     """Whether `new` is in the workshop only."""
     haves: Sequence[ObjectId] = field(default=())
-    """Commits of the replica that `new` leads to."""
+    """Commits of the replica that `new` was built of."""
     merged: MergedTree | None = None
     """The merge as far as git came, for CONFLICTS."""
     stopped_at: str = ""

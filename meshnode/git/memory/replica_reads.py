@@ -188,10 +188,11 @@ class MemoryPackStore:
         *,
         commits: Collection[ObjectId] = (),
         names: Sequence[RefName] = (),
+        near: Sequence[ObjectId] = (),
         catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         """Take a pack that brings all tips; of others `open_ingest` has the last word."""
-        del round_id, commits, names
+        del round_id, commits, names, near
         if catch_up is not None:
             await catch_up()
         if key not in self._disk.replicas or not isinstance(data, bytes):

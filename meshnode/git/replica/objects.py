@@ -118,13 +118,14 @@ class GitPackStore:
         *,
         commits: Collection[ObjectId] = (),
         names: Sequence[RefName] = (),
+        near: Sequence[ObjectId] = (),
         catch_up: CatchUp | None = None,
     ) -> SmallPush | None:
         """Take a whole pack in without git; None where git has to look at it. Raises InvalidRequest."""
         state = await self._replicas.load_state(key)
         if self._objects is None or state is None:
             return None
-        around = self._around(key, self._objects, names)
+        around = self._around(key, self._objects, names, near)
         if not data or data == empty_pack(state.object_format):
             if catch_up is not None:
                 await catch_up()
@@ -141,8 +142,10 @@ class GitPackStore:
                 self._small[key, round_id] = push
         return push
 
-    def _around(self, key: ReplicaKey, objects: Objects, names: Sequence[RefName] = ()) -> ReplicaSurroundings:
-        return ReplicaSurroundings(key, self._replicas, objects, objects.memory(key), self._foreign, names)
+    def _around(
+        self, key: ReplicaKey, objects: Objects, names: Sequence[RefName] = (), near: Sequence[ObjectId] = ()
+    ) -> ReplicaSurroundings:
+        return ReplicaSurroundings(key, self._replicas, objects, objects.memory(key), self._foreign, names, near)
 
     async def read_first(
         self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()

@@ -74,6 +74,8 @@ class ReplicaSurroundings:
     foreign: ForeignBases
     names: Sequence[RefName]
     """The references that the push changes."""
+    near: Sequence[ObjectId]
+    """Commits that it was built of: a squash has the files of a branch that is none of its parents."""
 
     async def references(self) -> Collection[str] | None:
         """The ids that its references hold."""
@@ -84,7 +86,7 @@ class ReplicaSurroundings:
         refs = (await self.replicas.snapshot(self.key, is_alone=True)).refs
         moved_on = self.replicas.former_tips.branches_of(wanted)
         found = [resolve(refs, name)[1] for name in (*self.names[:_LIKELY_MAX], HEAD, *moved_on[:_MOVED_ON_MAX])]
-        return [ObjectId(oid) for oid in found if oid]
+        return [ObjectId(oid) for oid in (*found, *self.near) if oid]
 
     async def read(self, oids: Sequence[ObjectId], bytes_max: int) -> list[RawObject | None]:
         """Some of its objects. Those that the last pushes brought are in memory, and mostly no others are wanted."""

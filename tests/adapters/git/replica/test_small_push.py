@@ -463,3 +463,19 @@ async def test_a_parent_that_is_no_commit_is_left_to_git(replica: Replica) -> No
         assert await replica.read(make_commit(wrong.oid, "brought", tree), *{tree, wrong}) is None
     await replica.write(WriteKind.UPDATE, {RefName("refs/tags/file"): ObjectId(file.oid)}, [file])
     assert await replica.read(make_commit(file.oid, "named", tree), tree) is None
+
+
+async def test_a_squash_has_the_files_of_a_branch_for_as_long_as_that_is_there(replica: Replica) -> None:
+    file = make_file(b"of the side")
+    side = make_commit(FIRST.oid, "side", tree := make_tree({**FILES, "new": file}))
+    await replica.write(WriteKind.UPDATE, {SIDE: side.oid}, [side, tree, file])
+    squash = make_commit(FIRST.oid, "squash", squashed := make_tree({**FILES, "new": file, "own": FILES["a"]}))
+    read = partial(
+        replica.stores.packs.read_small, KEY, PUSH, make_pack([squash, squashed]), [squash.oid], names=[MAIN]
+    )
+    assert await read() is None
+    push = await read(near=[FIRST.oid, side.oid])
+    assert await push.stands_firm()
+    await replica.write(WriteKind.UPDATE, {SIDE: FIRST.oid}, [FIRST])
+    assert not await push.stands_firm()
+    assert await read(near=[side.oid]) is None

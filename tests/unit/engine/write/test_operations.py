@@ -103,3 +103,9 @@ def test_an_operation_at_a_disk_that_hangs_is_given_up_and_not_gone_on_with(is_u
         assert writer.turns.is_unused
 
     run_virtual(story())
+
+
+async def test_what_was_built_is_checked_beside_the_commits_that_it_was_built_of():
+    delivery, made = Mock(share=AsyncMock()), Mock()
+    await _Run(Mock(), Mock(), KEY, Mock(), None)._deliver(delivery, Mock(), made, [], None)
+    assert delivery.share.await_args.kwargs == {"near": made.haves}
