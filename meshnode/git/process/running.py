@@ -17,6 +17,7 @@ import asyncio
 import contextlib
 import fcntl
 import os
+import resource
 import signal
 import subprocess
 from collections.abc import Callable
@@ -237,6 +238,14 @@ class GitProcess:
             self._timer.cancel()
             self._deadline_ms = deadline_ms
             self._timer = self._loop.call_later(deadline_ms / 1000, self._expire)
+
+    def limit_memory(self, bytes_max: int) -> None:
+        """Have git end for want of memory where it asks for more; packs that it maps do not count. A lower limit stays."""
+        if not self._exited.done():
+            with contextlib.suppress(ProcessLookupError):
+                now = resource.prlimit(self.pid, resource.RLIMIT_DATA)
+                if not 0 <= now[0] <= bytes_max:
+                    resource.prlimit(self.pid, resource.RLIMIT_DATA, (bytes_max, now[1]))
 
     def terminate(self) -> None:
         """Kill the whole process group now, without waiting: readers and writers then see its end."""

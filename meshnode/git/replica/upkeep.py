@@ -1,7 +1,7 @@
 """Combines packs, writes commit graphs and packs references. Implements `ports.Upkeep`.
 
-    pack-objects --stdin-packs -> new pack, synced -> every object of the old ones is in it? -> it takes their place
-                                                                                                (`exchange.py`)
+    objects, named -> pack-objects -> new pack, synced -> every object of the old ones is in it? -> it takes their place
+    (`object_names.py`)                                                                             (`exchange.py`)
 
 Where no deltas are to be looked for (`delta_search.py`), the new pack is mostly made without git (`copied_packs.py`). Where megabytes are
 to be searched, a process of this program finds most deltas first (`prepared_packs.py`).
@@ -38,6 +38,7 @@ from meshnode.git.replica.delta_search import WINDOW, DeltaSearch
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
 from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.journal import HASH_BYTES, read_journal
+from meshnode.git.replica.object_names import NAMED_MAX, name_objects
 from meshnode.git.replica.pack_directory import files_in, graph_of, list_packs, names_in, touch_graph
 from meshnode.git.replica.pack_names import first_missing
 from meshnode.git.replica.prepared_packs import is_worth_preparing, prepare_packs
@@ -113,7 +114,7 @@ class GitUpkeep:
                     made = await self._pack_prepared(
                         key, place, sorted(names), state.object_format, is_urgent=is_urgent
                     )
-                made = made or await self._pack(key, place, objects, sorted(names), window, is_urgent=is_urgent)
+                made = made or await self._pack(key, place, objects, packs, window, is_urgent=is_urgent)
                 self._search.note(key, packs, await on_disk(os.path.getsize, place / f"{made}.pack"))
                 old = await self._put_in_place(key, place, made, sorted(names - {made}), state.object_format)
         finally:
@@ -127,9 +128,8 @@ class GitUpkeep:
         self, key: ReplicaKey, place: Path, packs: Sequence[PackFacts], window: int, *, is_urgent: bool
     ) -> int:
         """The bytes that some packs would have as one."""
-        names = [pack.name for pack in packs]
-        async with self._linked(key, names) as objects:
-            made = await self._pack(key, place, objects, names, window, is_urgent=is_urgent)
+        async with self._linked(key, [pack.name for pack in packs]) as objects:
+            made = await self._pack(key, place, objects, packs, window, is_urgent=is_urgent)
         return await on_disk(os.path.getsize, place / f"{made}.pack")
 
     @asynccontextmanager
@@ -228,17 +228,26 @@ class GitUpkeep:
         return f"pack-{said.decode().strip()}"
 
     async def _pack(
-        self, key: ReplicaKey, place: Path, objects: Path, names: Sequence[str], window: int, *, is_urgent: bool
+        self, key: ReplicaKey, place: Path, objects: Path, packs: Sequence[PackFacts], window: int, *, is_urgent: bool
     ) -> str:
         """Every object of the packs, also those that others have too: what is proven is proven of one pack.
 
-        Git sees these packs alone, in `objects`. It walks from their commits to learn the names of files, as far as it can read: through the
-        whole history, however small the packs are.
+        Git sees these packs alone, in `objects`. Where it is not told the names of files, it walks from their commits as far as it can read.
         """
-        args = ["pack-objects", "--stdin-packs", "--delta-base-offset", f"--window={window}", "-q", str(place / "pack")]
-        stdin = "".join(f"{name}.pack\n" for name in names).encode()
+        args, niceness = (
+            ["pack-objects", "--delta-base-offset", f"--window={window}", "-q"],
+            0 if is_urgent else NICENESS,
+        )
+        stdin = b""
+        if sum(pack.objects for pack in packs) <= NAMED_MAX:
+            stdin = await name_objects(
+                self._replicas.commands, self._replicas.layout.repository(key), objects, niceness
+            )
+        if not stdin:
+            args.append("--stdin-packs")
+            stdin = "".join(f"{pack.name}.pack\n" for pack in packs if pack.objects).encode()
         environment = {"GIT_OBJECT_DIRECTORY": str(objects)}
-        said = await self._run(key, args, stdin, COMBINE_MS, 0 if is_urgent else NICENESS, environment=environment)
+        said = await self._run(key, [*args, str(place / "pack")], stdin, COMBINE_MS, niceness, environment=environment)
         return f"pack-{said.decode().strip()}"
 
     async def _run(
