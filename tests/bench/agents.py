@@ -32,6 +32,7 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=30, is_thin=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=20, is_thin=True, is_varied=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=12, is_thin=True, is_lifelike=True, rounds=2, aim="told")
+    _compare(bench, writers=32, pushes=40, is_thin=True, is_wide=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=10, references=1_000 if bench.is_quick else 100_000, rounds=2, aim="told")
     many = 1_000 if bench.is_quick else 30_000
     _compare(bench, writers=32, pushes=8, is_thin=True, is_varied=True, references=many, rounds=2, aim="told")
@@ -109,6 +110,7 @@ def _compare(
     is_thin: bool = False,
     is_varied: bool = False,
     is_lifelike: bool = False,
+    is_wide: bool = False,
     rounds: int = 4,
 ) -> None:
     """Seconds a push, with all writers at work."""
@@ -120,6 +122,7 @@ def _compare(
     where = f"{each.get(repositories, f'over {repositories} repositories')}, {pushes} in a row{', to the nodes by turns' * is_roaming}"
     where += ", edits as deltas" * is_thin + ", references asked for, amends, branches made and deleted" * is_varied
     where += ", of shallow clones, a file of 200 KB among them" * is_lifelike
+    where += ", beside 100 directories that nobody edits" * is_wide
     where += f", among {references:,} references" if references else ""
     slugs = [
         f"agents/{writers}-{pushes}-{repositories}{'-roaming' * is_roaming}{'-lifelike' * is_lifelike}/{number}"
@@ -131,7 +134,13 @@ def _compare(
         git("config", "http.receivepack", "true", cwd=bench.baseline.path(slug))
     loads = {
         way: PushLoad(
-            slugs, writers, is_roaming=is_roaming, is_thin=is_thin, is_varied=is_varied, is_lifelike=is_lifelike
+            slugs,
+            writers,
+            is_roaming=is_roaming,
+            is_thin=is_thin,
+            is_varied=is_varied,
+            is_lifelike=is_lifelike,
+            is_wide=is_wide,
         )
         for way in ports
     }

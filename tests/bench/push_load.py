@@ -22,6 +22,9 @@ LINE_BYTES: Final = 60
 DIRECTORIES: Final = 10
 FILES: Final = 10
 CHANGED_MAX: Final = 10
+STILL_DIRECTORIES: Final = 100
+STILL_FILES: Final = 400
+"""What nobody edits of a wide tree: directories beside the others, and the files in each."""
 AMENDING: Final = 0.2
 BRANCHING: Final = 0.1
 """The parts of varied pushes that amend their last commit, and that make or delete a branch."""
@@ -43,6 +46,8 @@ class _Writer:
     is_varied: bool = False
     shallow: str = ""
     """Where the history of its clone ends; such a one edits the log too."""
+    still: dict[str, GitObject] = field(default_factory=dict)
+    """Directories that it never edits."""
     requests: list[bytes] = field(default_factory=list)
     _parent: tuple[str, _Files] | None = None
     """The commit before the tip, and its files."""
@@ -84,7 +89,7 @@ class _Writer:
         """Files, directories and the root, by path."""
         trees = {directory: make_tree(inside) for directory, inside in self.files.items()}
         files = {f"{directory}/{name}": one for directory, inside in self.files.items() for name, one in inside.items()}
-        return {**files, **trees, "": make_tree(trees)}
+        return {**files, **trees, "": make_tree(trees | self.still)}
 
 
 class PushLoad:
@@ -99,13 +104,16 @@ class PushLoad:
         is_thin: bool = False,
         is_varied: bool = False,
         is_lifelike: bool = False,
+        is_wide: bool = False,
     ) -> None:
         """The writers are spread evenly over the repositories. Each keeps to one node, unless it `is_roaming`, as behind a proxy.
 
         `is_thin`: they edit a line of each file and send deltas, as stock git does; else they write files anew.
         `is_varied`: they ask for the references first, as stock git does, and now and then amend, or make or delete a branch.
         `is_lifelike`: their clones are shallow, each commit edits a long file too, and a name beside it begins with ".git".
+        `is_wide`: most of the repository is directories that nobody edits, as in a real project.
         """
+        self._is_wide = is_wide
         self._is_lifelike = is_lifelike
         self._is_varied = is_varied
         self._is_thin = is_thin
@@ -128,23 +136,26 @@ class PushLoad:
         if self._is_lifelike:
             files["d0"] |= {"log": make_text(chance, LOG_BYTES), ".git-blame-ignore-revs": make_text(chance)}
         trees = {directory: make_tree(inside) for directory, inside in files.items()}
-        root = make_commit(None, "first", make_tree(trees))
+        still, inside_still = _still_directories(STILL_DIRECTORIES * self._is_wide)
+        root = make_commit(None, "first", make_tree(trees | still))
         objects = [
             *(one for inside in files.values() for one in inside.values()),
             *trees.values(),
-            make_tree(trees),
+            make_tree(trees | still),
             root,
         ]
         for number, slug in enumerate(self._slugs):
             names = ["refs/heads/main"]
             names += [f"refs/heads/w{one}" for one in range(self._count) if number == one % len(self._slugs)]
-            send_all([(ports[:1], [_request(slug, name, ZERO, root.oid, objects) for name in names])], self._note)
+            requests = [_request(slug, names[0], ZERO, root.oid, [*objects, *inside_still])]
+            requests += [_request(slug, name, ZERO, root.oid, objects) for name in names[1:]]
+            send_all([(ports[:1], requests)], self._note)
         assert not self.failures, self.failures[0]
         self._seconds.clear()
         for number in range(self._count):
             slug = self._slugs[number % len(self._slugs)]
             own = {directory: dict(inside) for directory, inside in files.items()}
-            manners = (self._is_thin, self._is_varied, root.oid * self._is_lifelike)
+            manners = (self._is_thin, self._is_varied, root.oid * self._is_lifelike, still)
             self._writers.append(_Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid, *manners))
 
     def prepare(self, pushes: int) -> None:
@@ -190,6 +201,16 @@ class PushLoad:
             self.failures.append(answer)
         elif b"ok refs/heads/" not in answer:  # stock git refuses some while it tidies up by itself
             self.failures.append(RuntimeError(f"a push was refused: {answer[:300]!r}"))
+
+
+def _still_directories(count: int) -> tuple[dict[str, GitObject], list[GitObject]]:
+    """Directories by their names, and all of their objects."""
+    files = {
+        f"s{one}": {f"f{name}": make_file(b"%d %d" % (one, name)) for name in range(STILL_FILES)}
+        for one in range(count)
+    }
+    trees = {name: make_tree(inside) for name, inside in files.items()}
+    return trees, [*trees.values(), *(one for inside in files.values() for one in inside.values())]
 
 
 def _request(
