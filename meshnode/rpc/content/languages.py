@@ -8,14 +8,18 @@ Source: pygments.lexers.
 
 from __future__ import annotations
 
+import asyncio
 import fnmatch
 import re
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import AsyncIterable
 from functools import cache
 from typing import Final
 
 from pygments.lexers import get_all_lexers
 
+FILES_AT_ONCE: Final = 10_000
+"""Held in memory; a tree may name a billion."""
 _LEFT_OUT: Final = re.compile(
     r"(^|/)(node_modules|vendor|third_party|third-party|bower_components|dist|Godeps|\.git|\.venv|site-packages)/"
     r"|\.min\.(js|css)$|(^|/)(package-lock\.json|yarn\.lock|Cargo\.lock|go\.sum|poetry\.lock)$"
@@ -52,15 +56,24 @@ def language_of(path: str) -> str:
     return "" if found in _NO_LANGUAGES else found
 
 
-def count_languages(files: Iterable[tuple[str, int]]) -> list[tuple[str, int, int]]:
+async def count_languages(files: AsyncIterable[tuple[str, int]]) -> list[tuple[str, int, int]]:
     """Language, bytes and files, of (path, size) pairs; largest first."""
-    sizes: dict[str, int] = {}
-    counts: dict[str, int] = {}
-    for path, size in files:
-        language = language_of(path)
-        if language:
-            sizes[language] = sizes.get(language, 0) + size
-            counts[language] = counts.get(language, 0) + 1
+    sizes: Counter[str] = Counter()
+    counts: Counter[str] = Counter()
+    held: list[tuple[str, int]] = []
+
+    def count() -> None:
+        for path, size in held:
+            if language := language_of(path):
+                sizes[language] += size
+                counts[language] += 1
+        held.clear()
+
+    async for file in files:
+        held.append(file)
+        if len(held) == FILES_AT_ONCE:
+            await asyncio.to_thread(count)
+    await asyncio.to_thread(count)
     return sorted(((name, size, counts[name]) for name, size in sizes.items()), key=lambda entry: (-entry[1], entry[0]))
 
 

@@ -178,12 +178,10 @@ class RepositoryContents:
             return body + pb.GetLanguagesResponse(position=read.position).SerializeToString()
 
     async def _languages(self, read: ObjectRead, tree: ObjectId) -> pb.GetLanguagesResponse:
-        files = [
-            (entry.path.decode(errors="replace"), entry.size)
-            async for entry in self.contents.files(read.key, tree)
-            if not entry.is_link
-        ]
-        counted = await asyncio.to_thread(count_languages, files)
+        async with closing(self.contents.files(read.key, tree)) as entries:
+            counted = await count_languages(
+                (entry.path.decode(errors="replace"), entry.size) async for entry in entries if not entry.is_link
+            )
         return pb.GetLanguagesResponse(
             languages=[pb.Language(name=name, bytes=size, files=count) for name, size, count in counted]
         )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from meshnode.rpc.content.languages import count_languages, language_of
@@ -86,8 +88,15 @@ def test_language_is_known_by_the_name(path: str, language: str) -> None:
     assert language_of(path) == language
 
 
-def test_languages_are_counted_largest_first() -> None:
-    assert count_languages([("a.py", 10), ("b.py", 5), ("c.rs", 100), ("d.md", 1_000)]) == [
-        ("Rust", 100, 1),
-        ("Python", 15, 2),
-    ]
+@pytest.mark.parametrize("at_once", [1, 3, 10])
+async def test_languages_are_counted_largest_first_and_some_files_at_a_time(at_once: int, monkeypatch) -> None:
+    looked_at = Mock(side_effect=language_of)
+    monkeypatch.setattr("meshnode.rpc.content.languages.language_of", looked_at)
+    monkeypatch.setattr("meshnode.rpc.content.languages.FILES_AT_ONCE", at_once)
+
+    async def files():
+        for number, file in enumerate([("a.py", 10), ("b.py", 5), ("d.md", 1_000), ("c.rs", 100)]):
+            assert number - looked_at.call_count < at_once
+            yield file
+
+    assert await count_languages(files()) == [("Rust", 100, 1), ("Python", 15, 2)]
