@@ -103,7 +103,9 @@ class NodeParts:
         self.tls = open_tls(config, self.clock)
         self.https = open_https(config, self.clock)
         # Clones ask for bitmaps; others would walk all that came after one was written (docs/adr/0013).
-        commands = GitCommands(config=("pack.useBitmaps=false",))
+        commands = GitCommands(
+            config=("pack.useBitmaps=false",), paths_bytes_max=lambda: config.limits.query_memory_bytes_max
+        )
         layout = Layout(config.node.data)
         self.queries = Queries(commands, layout)
         self.objects = ObjectPool(commands, layout)

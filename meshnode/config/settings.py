@@ -170,6 +170,8 @@ class LimitSettings:
     clone_cache_bytes: int = 1 << 30
     """Disk for packs that are kept a minute for others who clone the same; one over a quarter of it is made for each who
     asks. 0: each clone has its own."""
+    query_memory_bytes_max: int = 2 << 30
+    """Memory of one git process that makes a diff, blame, archive or merge for the API; what needs more is refused. 0: any."""
     push_ms_max: int = 3_600_000
     """Longest push."""
     unary_ms_max: int = 60_000

@@ -90,7 +90,7 @@ class SidecarParts:
         self.packs = PackAdmission(config.limits)
         self.tls = open_tls(config, self.clock)
         self.https = open_https(config, self.clock)
-        self.commands = GitCommands()
+        self.commands = GitCommands(paths_bytes_max=lambda: config.limits.query_memory_bytes_max)
         self._take_directory()
         self.views = Views(config.node.data / "views", self.commands)
         self.queries = Queries(self.commands, self.views)

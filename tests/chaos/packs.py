@@ -111,6 +111,14 @@ def make_tree(entries: Mapping[str, GitObject]) -> GitObject:
     return GitObject(_TREE, b"".join(rows))
 
 
+def make_billion_paths(content: bytes) -> list[GitObject]:
+    """A file and nine directories, each of which names the one before it ten times."""
+    levels = [make_file(content)]
+    for _ in range(9):
+        levels.append(make_tree(dict.fromkeys("0123456789", levels[-1])))
+    return levels
+
+
 def make_commit(parent: str | None, message: str, tree: GitObject = EMPTY_TREE) -> GitObject:
     """A commit; the message makes it unlike any other."""
     lines = [f"tree {tree.oid}"]

@@ -20,7 +20,7 @@ from contextvars import Context
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import DeadlineExceeded, MeshError, Overloaded
+from meshnode.base.errors import DeadlineExceeded, MeshError, Overloaded, TooLarge
 from meshnode.base.ids import ObjectId, empty_tree
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import OperationSettings
@@ -103,7 +103,7 @@ class MergeProcesses:
             if (merger := self._take(key)) is not None:
                 try:
                     return await self._ask(merger, ours, theirs)
-                except (DeadlineExceeded, Overloaded):
+                except (DeadlineExceeded, Overloaded, TooLarge):
                     raise
                 except MeshError:
                     pass  # its packs may be gone, or somebody ended it: only a new one is believed that something is wrong

@@ -24,7 +24,7 @@ import os
 import shutil
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final
@@ -41,6 +41,10 @@ _CONFIG: Final = (
     "core.hooksPath=/dev/null",
     "attr.tree=",  # git 2.43 to 2.45 look at every commit with the attributes that HEAD has just now
 )
+_HOLDING_PATHS: Final = frozenset({"diff-tree", "range-diff", "blame", "log", "archive", "merge-tree", "read-tree"})
+"""What has git keep all paths of a tree or a change in memory. Ten trees of ten entries each can name a billion."""
+_PICKING: Final = "--cherry-pick"
+"""Has `rev-list` do so too."""
 WORKING_DIRECTORY: Final = "/"
 """Directory in which git runs: one that always stays."""
 _NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
@@ -65,11 +69,17 @@ class GitCommands:
     """Git processes with bounds: how many at once, how many waiting, for how long, how much output."""
 
     def __init__(
-        self, *, concurrency_max: int = 32, streams_max: int = 256, queue_max: int = 4_096, config: Sequence[str] = ()
+        self,
+        *,
+        concurrency_max: int = 32,
+        streams_max: int = 256,
+        queue_max: int = 4_096,
+        config: Sequence[str] = (),
+        paths_bytes_max: Callable[[], int] = lambda: 0,
     ) -> None:
         """Bound `run` and `open` apart, so that long transfers never keep short commands waiting.
 
-        `config` holds for every process that is not told otherwise.
+        `config` holds for every process that is not told otherwise. `paths_bytes_max` gives the memory of each that holds paths; 0: any.
 
         Raises:
             MeshError: there is no git on the PATH.
@@ -82,6 +92,7 @@ class GitCommands:
         self._stdbuf = shutil.which("stdbuf", path=path)
         self._path = path
         self._config = (*_CONFIG, *config)
+        self._paths_bytes_max = paths_bytes_max
         self._inherited: tuple[int, ...] = ()
         self._runs = _Places(concurrency_max, queue_max)
         self._streams = _Places(streams_max, queue_max)
@@ -121,7 +132,7 @@ class GitCommands:
             DeadlineExceeded: not finished within `deadline_ms`; the process group is killed.
             Overloaded: too many wait already, the machine is out of processes, or more output than
                 `stdout_bytes_max`.
-            Hindered: it was killed from outside, or the machine had too little for it.
+            Hindered: it was killed from outside, or the machine had too little for it. TooLarge: it needs more than `paths_bytes_max`.
         """
         process = await self._spawn(
             self._runs,
@@ -195,7 +206,7 @@ class GitCommands:
         expires_at = loop.time() + deadline_ms / 1000
         await places.enter(argv[0], deadline_ms)
         try:
-            return GitProcess(
+            process = GitProcess(
                 self._start([*launcher, self._git, *argv], environment, has_stdin=has_stdin),
                 name=argv[0],
                 deadline_ms=max(int((expires_at - loop.time()) * 1000), 1),
@@ -213,6 +224,9 @@ class GitCommands:
         except BaseException:  # a NUL in an argument, say: the place must not stay taken
             places.leave()
             raise
+        if _holds_paths(argv) and (bytes_max := self._paths_bytes_max()):
+            process.limit_memory(bytes_max)
+        return process
 
     def _start(
         self, argv: Sequence[str], environment: Mapping[str, str], *, has_stdin: bool
@@ -259,6 +273,10 @@ def _check_descriptors() -> None:
     finally:
         for descriptor in taken:
             os.close(descriptor)
+
+
+def _holds_paths(argv: Sequence[str]) -> bool:
+    return next((word for word in argv if not word.startswith("-")), "") in _HOLDING_PATHS or _PICKING in argv
 
 
 class _Places:

@@ -7,7 +7,7 @@ import signal
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import Corrupt, Hindered, InvalidRequest, MeshError
+from meshnode.base.errors import Corrupt, Hindered, InvalidRequest, MeshError, TooLarge
 
 COMPLAINT_CHARS_MAX: Final = 500
 """How much of git's last output travels with an error."""
@@ -23,11 +23,23 @@ _ENDED: Final = (signal.SIGKILL, signal.SIGTERM)
 _CHILD_ENDED = re.compile(rf"^error: \S+ died of signal ({signal.SIGKILL:d}|{signal.SIGTERM:d})$", re.MULTILINE)
 _LACK = re.compile(
     r"^(?:fatal|error): (?:(?:unable to|cannot|could not|mmap failed|packfile ).*: |\w+: )?"
-    r"(Cannot allocate memory|Resource temporarily unavailable|Too many open files(?: in system)?|out of memory"
+    r"(Cannot allocate memory|Resource temporarily unavailable|Too many open files(?: in system)?|out of memory(?: \(no message\))?"
     r"|Out of memory, \w+ failed(?: \(tried to allocate \d{1,9} bytes\))?)$",
     re.MULTILINE,
 )
 """Not a wish for a gigabyte or more: that may be a size that is damaged, or made up."""
+_NO_MEMORY = re.compile(r"^(?:fatal|error): .*(?:[Oo]ut of memory|Cannot allocate memory)", re.MULTILINE)
+
+
+def excess_of(command: str, stderr: str, bytes_max: int) -> TooLarge | None:
+    """The error for a git that failed at the limit that this node has set to its memory; it would on every replica."""
+    if not _NO_MEMORY.search(stderr):
+        return None
+    return TooLarge(
+        "git needs more memory for this than it may have, as for many millions of paths or huge text files",
+        command=command,
+        bytes_max=bytes_max,
+    )
 
 
 def hindrance_of(command: str, returncode: int, stderr: str) -> Hindered | None:

@@ -17,7 +17,6 @@ import asyncio
 import contextlib
 import fcntl
 import os
-import resource
 import signal
 import subprocess
 from collections.abc import Callable
@@ -25,7 +24,8 @@ from types import TracebackType
 from typing import IO, Final, Self
 
 from meshnode.base.errors import DeadlineExceeded
-from meshnode.git.process.failure import hindrance_of
+from meshnode.git.process.failure import excess_of, hindrance_of
+from meshnode.git.process.memory_limit import limit_children, set_limit
 from meshnode.linux import pidfd_open
 from meshnode.telemetry.access import notes_here
 
@@ -40,6 +40,8 @@ _LAST_READS: Final = 3
 _LINGER_S: Final = 0.002
 """How long to let output gather: at 128 MB/s, as fast as git sends packs, a chunk of 256 KiB fills in this time; the
 pipe holds four of them."""
+_CHILDREN_S: Final = 0.1
+"""When a limit of memory is given to the processes that git has started."""
 _DRAIN_S: Final = 0.003
 """How long to let a process read on from a large pipe that was full. Git takes a pack in pieces of 4 KiB, and the system calls the
 pipe writable after each; it runs empty in this time only beyond 350 MB/s."""
@@ -85,6 +87,7 @@ class GitProcess:
         self._notes = notes_here()
         self._is_expired = False
         self._is_ended_here = False
+        self._memory_bytes_max = 0
         self._stderr = bytearray()
         self._line = bytearray()
         self._feed = memoryview(b"")
@@ -220,10 +223,14 @@ class GitProcess:
         Raises:
             DeadlineExceeded: the process was killed because its deadline passed.
             Hindered: there is none, and nobody may take the failure for one.
+            TooLarge: it needs more than `limit_memory` has left it.
         """
         returncode = await self.wait_for_exit()
-        if returncode and not self._is_ended_here and (error := hindrance_of(self._name, returncode, self.stderr_tail)):
-            raise error
+        if returncode and not self._is_ended_here:
+            name, stderr, bytes_max = self._name, self.stderr_tail, self._memory_bytes_max
+            excess = excess_of(name, stderr, bytes_max) if bytes_max else None
+            if error := excess or hindrance_of(name, returncode, stderr):
+                raise error
         return returncode
 
     async def wait_for_exit(self) -> int:
@@ -240,12 +247,15 @@ class GitProcess:
             self._timer = self._loop.call_later(deadline_ms / 1000, self._expire)
 
     def limit_memory(self, bytes_max: int) -> None:
-        """Have git end for want of memory where it asks for more; packs that it maps do not count. A lower limit stays."""
+        """Have git end for want of memory where it, or a process that it starts, asks for more."""
+        if not self._exited.done() and set_limit(self.pid, bytes_max):
+            self._memory_bytes_max = bytes_max
+            self._loop.call_later(_CHILDREN_S, self._limit_children)
+
+    def _limit_children(self) -> None:
+        """On a busy machine git may have been quicker than its limit."""
         if not self._exited.done():
-            with contextlib.suppress(ProcessLookupError):
-                now = resource.prlimit(self.pid, resource.RLIMIT_DATA)
-                if not 0 <= now[0] <= bytes_max:
-                    resource.prlimit(self.pid, resource.RLIMIT_DATA, (bytes_max, now[1]))
+            limit_children(self.pid, self._memory_bytes_max)
 
     def terminate(self) -> None:
         """Kill the whole process group now, without waiting: readers and writers then see its end."""

@@ -21,7 +21,7 @@ from contextlib import aclosing
 from functools import lru_cache
 from typing import Final
 
-from meshnode.base.errors import Corrupt, MeshError
+from meshnode.base.errors import Corrupt, MeshError, TooLarge
 from meshnode.base.ids import ObjectId
 from meshnode.core.round import ReplicaKey
 from meshnode.git.process.queries import Queries
@@ -293,8 +293,8 @@ class GitDiffs:
                     async for chunk in chunks:
                         is_empty = False
                         yield chunk
-            except MeshError:
-                if not is_empty:
+            except MeshError as error:
+                if not is_empty or isinstance(error, TooLarge):
                     raise
         if is_empty and not (begun is not None and old == new):
             async with aclosing(self._pair(key, form, old, new, options)) as chunks:

@@ -135,6 +135,7 @@ async def test_a_git_that_the_machine_hinders_gives_no_verdict(script, fact) -> 
         ("Out of memory, calloc failed", True),
         ("Out of memory, malloc failed (tried to allocate 65537 bytes)", True),
         ("inflate: out of memory", True),
+        ("inflateInit: out of memory (no message)", True),
         ("Out of memory, malloc failed (tried to allocate 4611686018427387905 bytes)", False),
     ],
 )
@@ -539,3 +540,14 @@ async def test_a_process_that_was_dropped_in_a_generator_is_closed_by_that_and_n
     assert descriptors() == during != before
     await ended.wait()
     assert descriptors() == before
+
+
+async def test_a_limit_of_memory_reaches_what_git_had_started_before_and_a_lower_one_stays() -> None:
+    async with await GitCommands().open(shell("echo $$; read _"), git_dir=None, deadline_ms=60_000) as process:
+        child = int(await process.read())
+        process.limit_memory(1 << 30)
+        process.limit_memory(2 << 30)
+        async with asyncio.timeout(30):
+            while resource.prlimit(child, resource.RLIMIT_DATA)[0] != 1 << 30:  # noqa: ASYNC110 - nothing tells of it
+                await asyncio.sleep(0)
+        assert resource.prlimit(process.pid, resource.RLIMIT_DATA)[0] == 1 << 30

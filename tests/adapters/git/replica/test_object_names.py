@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import os
-import re
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,7 @@ from meshnode.git.replica import object_names, upkeep
 from meshnode.git.replica.object_names import name_objects
 from tests.adapters.git.processes import children
 from tests.adapters.git.replica.test_upkeep import many_packs, objects
-from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
+from tests.chaos.packs import make_billion_paths, make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import KEY, GitTestDisk, git, git_disk, source
 
 __all__ = ["git_disk", "source"]
@@ -23,6 +22,7 @@ OLD_FILE = make_file(b"old")
 OLD_TREE = make_tree({"old": OLD_FILE})
 OLD_ROOT = make_tree({"same": OLD_TREE})
 FIRST = make_commit(None, "first", OLD_ROOT)
+WIDE = make_billion_paths(b"again")
 OLD = [FIRST, OLD_ROOT, OLD_TREE, OLD_FILE]
 
 
@@ -36,13 +36,6 @@ async def named(path: Path, brought: list) -> dict[str, bytes]:
         os.link(path / f"objects/pack/pack-{name}.{suffix}", path / f"alone/pack/pack-{name}.{suffix}")
     listed = await name_objects(GitCommands(), path, path / "alone", 0)
     return {line[:40].decode(): line[41:] for line in listed.split(b"\n")[:-1]}
-
-
-def billion_paths() -> list:
-    levels = [make_file(b"again")]
-    for _ in range(9):
-        levels.append(make_tree(dict.fromkeys("0123456789", levels[-1])))
-    return [make_commit(None, "wide", levels[-1]), *levels]
 
 
 @pytest.mark.parametrize("piece_bytes", [300, 64 << 10])
@@ -76,7 +69,7 @@ async def test_commits_that_move_far_more_than_they_bring_are_not_followed(tmp_p
     [
         (OLD, ""),
         ([make_commit("1" * 40, "of a parent that is not here", OLD_ROOT), *OLD], "cannot read all objects"),
-        (billion_paths(), "memory|limit of the node"),
+        ([make_commit(None, "wide", WIDE[-1]), *WIDE], "more memory"),
     ],
     ids=["named", "no parent", "a billion paths"],
 )
@@ -92,5 +85,5 @@ async def test_packs_are_combined_either_way(
     report = await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
     assert (report.packs_after, objects(repository), children()) == (1, before, [])
     causes = [record.cause for record in caplog.records if record.message == "objects_not_named"]
-    assert [bool(re.search(cause, told)) for told in causes] == [True] * bool(cause), causes
+    assert [cause in told for told in causes] == [True] * bool(cause), causes
     assert ("--stdin-packs" in asked) == bool(cause)

@@ -21,7 +21,7 @@ from meshnode.git.versions import chains
 from meshnode.git.versions.main import prepare
 from tests.adapters.git.processes import children
 from tests.adapters.git.replica.test_upkeep import many_packs, objects, pack_files
-from tests.chaos.packs import Delta, make_commit, make_file, make_pack, make_tree
+from tests.chaos.packs import Delta, make_billion_paths, make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import KEY, GitTestDisk, git, git_disk, make_source, source
 
 __all__ = ["git_disk", "source"]
@@ -188,9 +188,7 @@ def test_names_are_found_through_trees_that_are_deltas(tmp_path: Path) -> None:
 
 
 def test_a_tree_that_names_the_same_a_billion_times_is_walked_once(tmp_path: Path) -> None:
-    levels = [make_file(b"again")]
-    for _ in range(9):
-        levels.append(make_tree(dict.fromkeys("0123456789", levels[-1])))
+    levels = make_billion_paths(b"again")
     listed = prepare(*bare(tmp_path, [make_pack([make_commit(None, "wide", levels[-1]), *levels])]), "sha1")
     assert listed.count(b"\n") == 11
 
