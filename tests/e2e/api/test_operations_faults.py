@@ -297,12 +297,13 @@ def full_disks(cluster: Cluster, *nodes: int) -> Iterator[list[Path]]:
 
 def test_a_full_disk_refuses_operations_and_harms_nothing(fragile: Cluster, own: Api, name: str) -> None:
     started = commit_files(own, name, put("a", b"a"))
+    conflicting = commit_files(own, name, put("a", b"b"), branch="refs/heads/other", start_revision="main~1")
     fragile.wait_consistent(name)
     mailbox = [
         pb.ApplyPatchesRequest(header=pb.ApplyPatchesHeader(repository=name, branch=MAIN, committer=COMMITTER)),
         *[pb.ApplyPatchesRequest(content=b"From 0\n" + b"x" * (1 << 20))] * 3,
     ]
-    merge = pb.MergeRequest(repository=name, branch=MAIN, revision="main~1", author=AUTHOR, message="m")
+    merge = pb.MergeRequest(repository=name, branch=MAIN, revision=conflicting.oid, author=AUTHOR, message="m")
     with full_disks(fragile) as places:
         for large in (put("large", *[os.urandom(1 << 20)] * 3), put("small", os.urandom(1 << 20))):
             error = refused(own, name, large, request_key="full")
@@ -316,7 +317,7 @@ def test_a_full_disk_refuses_operations_and_harms_nothing(fragile: Cluster, own:
                 while balloon.write(bytes(4_096)):
                     pass
         with pytest.raises(Overloaded, match="no space left"):
-            own.call("OperationService/Merge", merge, pb.OperationResponse)
+            own.call("OperationService/Merge", merge, pb.OperationResponse)  # a conflict is git's, in a directory
         for place in places:
             (place / "balloon").unlink()
         fragile.wait_quiet()
