@@ -331,11 +331,12 @@ def test_a_full_disk_at_the_leader_alone_keeps_nobody_from_writing(work: Path, n
     with running_cluster(tmp_path / "mesh") as cluster, Api(cluster) as api:
         git("push", "--quiet", cluster.url(1, name), "main", "main:side", cwd=work)
         leader = int(commit_files(api, name, put("a", b"a")).position.node[1:])
-        commit_files(api, name, put("b", b"b"), branch="refs/heads/side")
+        commit_files(api, name, put("a", b"b"), branch="refs/heads/side")
         cluster.wait_quiet()
         with full_disks(cluster, leader) as (place,):
             (place / "balloon").write_bytes(bytes(1 << 20))
             merge = pb.MergeRequest(repository=name, branch=MAIN, revision="side", author=AUTHOR, message="m")
+            merge.favour = pb.FAVOUR_OURS  # of a conflict, which is git's, in a directory
             assert operate(api, "Merge", merge, node=leader % 3 + 1).position.node != f"n{leader}"
             (work / "large").write_bytes(os.urandom(3 << 20))  # too large to be sent a second time
             git("add", ".", cwd=work)
