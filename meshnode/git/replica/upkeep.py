@@ -234,10 +234,8 @@ class GitUpkeep:
 
         Git sees these packs alone, in `objects`. Where it is not told the names of files, it walks from their commits as far as it can read.
         """
-        args, niceness = (
-            ["pack-objects", "--delta-base-offset", f"--window={window}", "-q"],
-            0 if is_urgent else NICENESS,
-        )
+        args = ["pack-objects", "--delta-base-offset", f"--window={window}", "-q"]
+        niceness = 0 if is_urgent else NICENESS
         stdin = b""
         if sum(pack.objects for pack in packs) <= NAMED_MAX:
             stdin = await name_objects(
