@@ -31,6 +31,7 @@ STEPS = {
     "a moved file": "git mv docs/deep/c src/c; git commit -qm moved; git push",
     "a moved directory": "git mv new src/newer; git commit -qm moved; git push",
     "a link, a mode, attributes": "ln -s src/a link; chmod +x more; echo '*.c text' > .gitattributes; edit src/a; git push",
+    "a picture": "head -c 500000 /dev/urandom > shot.png; edit src/a; git push",
     "a rebase": f"{ELSEWHERE}; git pull -q --rebase origin main; git push --force-with-lease",
     "a merge of the default branch": f"{ELSEWHERE}; git pull -q --no-rebase --no-edit origin main; git push",
     "a squash": "git reset -q --soft origin/main; git commit -qm all; git push --force-with-lease",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import pairwise
 from typing import Any
 
@@ -21,10 +21,11 @@ from meshnode.engine.ground.activity import BUSY_WRITES
 from meshnode.engine.replica.write_log import Selection
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.pack_admission import PackAdmission
-from meshnode.engine.write.shared_rounds import ROUND_BYTES_MAX, NeedsGit, SharedRounds, SmallWrite
+from meshnode.engine.write.shared_rounds import MEDIUM_BYTES_MAX, ROUND_BYTES_MAX, NeedsGit, SharedRounds, SmallWrite
 from meshnode.engine.write.writer import Request
 from meshnode.git.memory.packs import MemorySmallPush
-from meshnode.ports import Change, RefChange, Scope, WriteResult
+from meshnode.peer.memory import MemoryPeers
+from meshnode.ports import Change, RefChange, Scope, StageMessage, StagePrepare, WriteResult
 from meshnode.wire.events import event_messages
 from tests.sim.memory_cluster import MAIN, MemoryCluster
 from tests.sim.plan import CROWDS_FROM
@@ -60,6 +61,39 @@ def test_a_round_is_as_large_as_what_it_stores_however_short_the_deltas_were(mon
         monkeypatch.setattr(MemorySmallPush, "stored_bytes", ROUND_BYTES_MAX // 2)
         await together(cluster, "n1", *([(branch(number), "", oid(number))] for number in range(1, 11)))
         assert (await cluster.record(NAME)).generation - before in {5, 6}
+
+    play(story)
+
+
+@pytest.mark.parametrize(("padding", "rounds"), [(200_000, {1, 2}), (1_000_000, {3, 4}), (MEDIUM_BYTES_MAX, {10})])
+def test_packs_up_to_a_megabyte_share_rounds_as_far_as_there_is_room(padding: int, rounds: set[int]) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await begin(cluster)
+        for first in (1, 11):  # the room comes back
+            before, numbers = (await cluster.record(NAME)).generation, range(first, first + 10)
+            pushes = [push(cluster, "n1", NAME, [(branch(one), "", oid(one))], padding=padding) for one in numbers]
+            assert all("ok refs/" in report for report in await asyncio.gather(*pushes))
+            assert (await cluster.record(NAME)).generation - before in rounds
+
+    play(story)
+
+
+def test_a_pack_that_is_not_small_goes_ahead_of_its_round_where_the_link_is_too_thin(monkeypatch) -> None:
+    carry = MemoryPeers._over_link
+
+    async def slowly(peers, node, messages) -> AsyncIterator[StageMessage]:
+        async for message in carry(peers, node, messages):
+            if isinstance(message, StagePrepare) and message.pack is not None:
+                await asyncio.sleep(60)
+            yield message
+
+    async def story(cluster: MemoryCluster) -> None:
+        await begin(cluster)
+        monkeypatch.setattr(MemoryPeers, "_over_link", slowly)
+        assert "ok refs/" in await push(cluster, "n1", NAME, [(branch(1), "", B)], padding=200_000)
+        assert "quorum lost" in await push(cluster, "n1", NAME, [(branch(2), "", C)])
+        await cluster.wait_until_consistent(NAME)
+        assert (await cluster.read_all("n2", NAME))[branch(1)] == B
 
     play(story)
 
@@ -405,6 +439,7 @@ class Overtaken:
 
     is_allowed = True
     at_git = PackAdmission(LimitSettings())
+    room_for = staticmethod(nullcontext)
 
     async def write(self, _key: ReplicaKey, write: SmallWrite) -> None:
         write.on_deciding()

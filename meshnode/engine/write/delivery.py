@@ -20,7 +20,7 @@ from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Fenced, InvalidRequest
+from meshnode.base.errors import Fenced, InvalidRequest, QuorumLost
 from meshnode.base.ids import Generation, ObjectId, RefName, RepositoryName, RoundId
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.record import Record
@@ -32,6 +32,7 @@ from meshnode.engine.write.broken_tips import find_reasons
 from meshnode.engine.write.edits import new_tips
 from meshnode.engine.write.ref_policy import check_input_size
 from meshnode.engine.write.shared_rounds import (
+    MEDIUM_BYTES_MAX,
     SHARED_CHANGES_MAX,
     SMALL_BYTES_MAX,
     NeedsGit,
@@ -153,16 +154,17 @@ class Delivery:
         is_small = len(edits) + len(deleted) <= SHARED_CHANGES_MAX
         whole: WholePack | None = None
         if shared is not None and is_small and shared.is_allowed:
+            bytes_max = SMALL_BYTES_MAX if self._record is None else MEDIUM_BYTES_MAX
             try:
-                head, pack = (b"", None) if pack is None else await _begin(pack)
+                head, pack = (b"", None) if pack is None else await _begin(pack, bytes_max)
             except InvalidRequest as error:  # the client's end of it broke
                 raise PackRefused(error.message, **error.fields) from error
             if head is not None and self._record is None:
                 whole = await self._read_first(head, edits)
             elif head is not None:
-                with suppress(NeedsGit):
+                with suppress(NeedsGit), shared.room_for(len(head)):
                     return await self.share(shared, head, edits, make_draft, make_request, deleted=deleted)
-            if head is not None and whole is None:
+            if head is not None and len(head) <= SMALL_BYTES_MAX and whole is None:
                 line = shared.at_git.place(self._name)
         await self._catch_up()
         counted = None if pack is None else self._counted(pack)
@@ -225,6 +227,11 @@ class Delivery:
         except NeedsGit:
             self.is_deciding = False  # it may have been sent with others once, and been overtaken
             raise
+        except QuorumLost as lost:
+            if not isinstance(data, bytes) or len(data) <= SMALL_BYTES_MAX or self.is_abandoned:
+                raise
+            self.is_deciding = False
+            raise NeedsGit from lost  # the link may be too thin to bring it within the time for a vote
         finally:
             packs.release_small(key, self.round_id)
             writer.peers.end_write(key.repository)
@@ -390,14 +397,14 @@ class Delivery:
             yield data
 
 
-async def _begin(pack: AsyncIterator[bytes]) -> tuple[bytes | None, AsyncIterator[bytes]]:
-    """All of a small pack, None for a larger one; and the pack as it was."""
+async def _begin(pack: AsyncIterator[bytes], bytes_max: int) -> tuple[bytes | None, AsyncIterator[bytes]]:
+    """All of a pack of at most `bytes_max`, None for a larger one; and the pack as it was."""
     pieces: list[bytes] = []
     size = 0
     async for data in pack:
         pieces.append(data)
         size += len(data)
-        if size > SMALL_BYTES_MAX:
+        if size > bytes_max:
             return None, _chained(pieces, pack)
     return b"".join(pieces), _chained(pieces, None)
 

@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from itertools import chain, zip_longest
 from typing import Final
@@ -35,7 +36,9 @@ from meshnode.ports import RefsSnapshot, SmallPush, WriteResult
 log = logging.getLogger("meshnode.engine")
 
 SMALL_BYTES_MAX: Final = 128 << 10
-"""Largest pack that may share a round with others: a hundred changed files."""
+"""Largest pack that may always share a round with others: a hundred changed files."""
+MEDIUM_BYTES_MAX: Final = 1 << 20
+"""Largest one that may while there is `room_for` it: a picture, a new lock file. Git sends as much in one piece."""
 SHARED_CHANGES_MAX: Final = 1_000
 """References that one write of a round may change."""
 WRITES_MAX: Final = 128
@@ -48,11 +51,11 @@ GATHER_MS_MAX: Final = 60
 PAUSE_MS_MAX: Final = 4
 """How long a leader with nothing to do waits for the next of them: all who are there wait with it."""
 WAITING_MAX: Final = 1_000
-"""Most writes that wait for one repository; each holds at most `SMALL_BYTES_MAX`, and inflated what the store has room for."""
+"""Most writes that wait for one repository; each holds what `room_for` allows, and inflated what the store has room for."""
 
 
 class NeedsGit(Exception):
-    """References moved so that the write cannot be checked in memory any more: it goes the long way."""
+    """The write cannot be checked or held in memory, or not any more since references moved: it goes the long way."""
 
 
 @dataclass(eq=False, kw_only=True)
@@ -98,11 +101,27 @@ class SharedRounds:
         )
         self.at_git: Final = PackAdmission(limits)
         """Places for small packs that git has to look at: they came in without one."""
+        self._medium_bytes = 0
 
     @property
     def is_allowed(self) -> bool:
         """Whether every node of the cluster knows such rounds."""
         return self._writer.membership.settings().allows(SHARED_ROUNDS)
+
+    @contextmanager
+    def room_for(self, size_bytes: int) -> Iterator[None]:
+        """Hold room for a pack that is to travel with its round. Raises NeedsGit: there is none.
+
+        Those that are not small have one round's bytes between them: what travels with a round has to come within the time for a vote.
+        """
+        counted_bytes = size_bytes if size_bytes > SMALL_BYTES_MAX else 0
+        if self._medium_bytes + counted_bytes > ROUND_BYTES_MAX:
+            raise NeedsGit
+        self._medium_bytes += counted_bytes
+        try:
+            yield
+        finally:
+            self._medium_bytes -= counted_bytes
 
     async def write(self, key: ReplicaKey, write: SmallWrite) -> WriteResult | None:
         """Take a write through one of the next rounds; None where its draft found nothing to do.

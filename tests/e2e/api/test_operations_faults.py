@@ -134,7 +134,7 @@ def test_a_commit_whose_parent_is_thrown_away_meanwhile_is_built_anew(fragile: C
     async def compete(channel: SignedChannel) -> None:
         for number in range(6):
             await committed(channel, put("b", b"%d" % number), repository=name)
-            large = put("c", os.urandom(200_000))  # git packs it, and checks it later than the way back is written
+            large = put("c", os.urandom(1 << 20))  # git packs it, and checks it later than the way back is written
             await asyncio.gather(
                 committed(channel, large, repository=name),
                 channel.unary("/mesh.v1.RefService/UpdateRefs", back, timeout_ms=60_000),
