@@ -233,6 +233,7 @@ class NodeParts:
             credentials=None if self.tls is None else self.tls.channel_credentials(),
             clock=self.clock,
             connect_ms=self.config.replication.connect_ms,
+            has_bulk_apart=True,
         )
 
     def _make_peers(self, membership: Membership) -> tuple[Peers, RemoteTransport]:

@@ -43,6 +43,15 @@ KEEPALIVE_MS: Final = 5_000
 KEEPALIVE_TIMEOUT_MS: Final = 3_000
 """How long a probe may stay unanswered before the connection is given up."""
 
+BULK_BYTES_MIN: Final = 512 << 10
+"""A request of this length goes with the streams."""
+
+BULK_TIMEOUT_MS: Final = 30_000
+"""`KEEPALIVE_TIMEOUT_MS` of a connection for streams, where a probe waits behind megabytes."""
+
+BULK_IDLE_MS: Final = 60_000
+"""When such a connection is closed without a call: nothing keeps it warm, and a firewall may forget it without a word."""
+
 BACKOFF_MS_MIN: Final = 100
 BACKOFF_MS_MAX: Final = 1_000
 """A restarted peer must be found again within a second."""
@@ -96,13 +105,15 @@ class SignedChannel:
         clock: Clock,
         connect_ms: int,
         has_sessions: bool = False,
+        has_bulk_apart: bool = False,
     ) -> None:
         """Prepare calls to `target` (host:port); nothing is sent yet. Must be called inside a running loop.
 
         `audience` goes into requests (the node's id or the cluster's), `expected_issuer` must sign the answers
         (`node:<id>`). `credentials` None means plaintext. A connection not accepted within `connect_ms` fails
         the calls that wait for it. `has_sessions`: reads are signed until the node has agreed on a session, then sealed
-        (`auth/sessions.py`); for applications.
+        (`auth/sessions.py`); for applications. `has_bulk_apart`: streams and long requests have a second connection, so that on
+        a full link no vote or health call waits behind a pack; for nodes.
         """
         options = channel_options(connect_ms)
         self._clock = clock
@@ -114,11 +125,10 @@ class SignedChannel:
             clock=clock,
             has_sessions=has_sessions,
         )
-        self._channel = (
-            grpc.aio.insecure_channel(target, options=options)
-            if credentials is None
-            else grpc.aio.secure_channel(target, credentials, options=options)
-        )
+        self._channel = self._bulk = _open(target, credentials, options)
+        if has_bulk_apart:
+            patient = {"grpc.keepalive_timeout_ms": BULK_TIMEOUT_MS, "grpc.client_idle_timeout_ms": BULK_IDLE_MS}
+            self._bulk = _open(target, credentials, [*(dict(options) | patient).items()])
         self.target = target
 
     async def unary(
@@ -160,7 +170,8 @@ class SignedChannel:
         audiences: Sequence[str] = (),
     ) -> bytes:
         signed, all_metadata = await self._trust.sign(method, body, metadata, is_read=is_read, audiences=audiences)
-        open_call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = self._channel.unary_unary(method)
+        channel = self._channel if len(body) < BULK_BYTES_MIN else self._for_bulk()
+        open_call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
         try:
             call = open_call(body, timeout=timeout_ms / 1000, metadata=all_metadata)
         except grpc.aio.UsageError:  # the channel is closed
@@ -195,7 +206,7 @@ class SignedChannel:
         """
         check_timeout(timeout_ms)
         return SignedStream(
-            self._channel,
+            self._for_bulk(),
             self._trust,
             method,
             messages,
@@ -205,14 +216,29 @@ class SignedChannel:
             is_read=is_read,
         )
 
+    def _for_bulk(self) -> grpc.aio.Channel:
+        """The second connection, unless it still waits to be tried again."""
+        return self._channel if _has_failed(self._bulk) else self._bulk
+
     @property
     def is_broken(self) -> bool:
         """Whether there is no connection, and the last attempt to make one failed: calls fail until the next one."""
-        return self._channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE
+        return _has_failed(self._channel) and self._bulk.get_state() is not grpc.ChannelConnectivity.READY
 
     async def close(self) -> None:
         """Break off what is running and close the connection. Idempotent."""
         await self._channel.close()
+        await self._bulk.close()
+
+
+def _open(target: str, credentials: grpc.ChannelCredentials | None, options: list[tuple[str, int]]) -> grpc.aio.Channel:
+    if credentials is None:
+        return grpc.aio.insecure_channel(target, options=options)
+    return grpc.aio.secure_channel(target, credentials, options=options)
+
+
+def _has_failed(channel: grpc.aio.Channel) -> bool:
+    return channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE
 
 
 def check_timeout(timeout_ms: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
@@ -17,6 +18,9 @@ class FrozenLink:
         self._pumps: set[asyncio.Task[None]] = set()
         self._writers: set[asyncio.StreamWriter] = set()
         self.port = 0
+        self.bytes_max = math.inf
+        """What one connection may carry in one direction before it hangs, as behind a long queue."""
+        self.is_full = asyncio.Event()
 
     def freeze(self) -> None:
         """Let nothing through any more, in either direction."""
@@ -36,8 +40,12 @@ class FrozenLink:
             self._pumps.add(pump)
 
     async def _pump(self, source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+        carried = 0
         with suppress(ConnectionError):
             while data := await source.read(1 << 16):
+                if (carried := carried + len(data)) > self.bytes_max:
+                    self.is_full.set()
+                    await asyncio.Future()
                 await self._is_open.wait()
                 target.write(data)
         target.close()

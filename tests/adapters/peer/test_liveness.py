@@ -9,12 +9,13 @@ from dataclasses import dataclass
 
 import pytest
 
-from meshnode.auth.channel import SignedChannel
+from meshnode.auth.channel import BULK_BYTES_MIN, SignedChannel
 from meshnode.base.errors import PeerUnavailable
 from meshnode.base.ids import Generation, NodeId
 from meshnode.config import LimitSettings, ReplicationSettings
 from meshnode.core.nodes import Node, OnlineNode
 from meshnode.peer.grpc import GrpcPeers
+from meshnode.peer.liveness import HEALTH
 from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.ports import GitService, StageChunk, StageMessage, StageOpen
 from tests.adapters.peer.frozen_link import FrozenLink, frozen_link
@@ -62,6 +63,7 @@ async def way() -> AsyncIterator[Way]:
                 credentials=None,
                 clock=site.clock,
                 connect_ms=60_000,  # not what ends the calls here
+                has_bulk_apart=True,
             )
 
         membership = Leases({N2: node_entry(N2, f"127.0.0.1:{link.port}")})
@@ -98,6 +100,25 @@ CALLS: dict[str, Callable[[Way], Awaitable[object]]] = {
     "advertisement": lambda way: way.transport.info_refs(N2, REQUEST, GitService.UPLOAD_PACK),
     "push": lambda way: way.transport.receive_pack(N2, REQUEST, _no_bytes()),
 }
+
+
+@pytest.mark.parametrize("bulk", ["stream", "long request"])
+async def test_no_short_call_waits_behind_a_pack(way: Way, bulk: str) -> None:
+    async def chunks() -> AsyncIterator[StageMessage]:
+        while True:
+            yield StageChunk(bytes(100_000))
+
+    way.link.bytes_max = 50_000
+    stuck = asyncio.create_task(
+        way.peers.prepare(N2, OPENING, chunks())
+        if bulk == "stream"
+        else way.peers.forward_unary(N2, HEALTH, bytes(BULK_BYTES_MIN), (), timeout_ms=60_000)
+    )
+    await way.link.is_full.wait()
+    await way.peers.commit(N2, KEY, ROUND_ID, Generation(42))
+    assert not stuck.done()
+    stuck.cancel()
+    await asyncio.wait([stuck])
 
 
 @pytest.mark.parametrize("is_connected", [True, False])
