@@ -135,6 +135,7 @@ from meshnode.ports.peers import (
     StagePrepare,
     Vote,
     VoteKind,
+    steps_of,
 )
 from meshnode.ports.read_replicas import ReadReplicas
 from meshnode.ports.remotes import RemoteRepository, Remotes
@@ -382,4 +383,5 @@ __all__ = [
     "WriteResult",
     "Writes",
     "Written",
+    "steps_of",
 ]

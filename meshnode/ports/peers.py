@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from enum import Enum
 from typing import Protocol
 
@@ -106,6 +106,15 @@ class StagePrepare:
 
 
 StageMessage = StageChunk | StageFix | StageIndex | StagePrepare
+
+
+def steps_of(pack: WholePack, chunk_bytes: int) -> Iterator[StageMessage]:
+    """How a pack in memory travels in a stream."""
+    for start in range(0, len(pack.data), chunk_bytes):
+        yield StageChunk(pack.data[start : start + chunk_bytes])
+    yield StageFix(pack.fix)
+    for start in range(0, len(pack.index), chunk_bytes):
+        yield StageIndex(pack.index[start : start + chunk_bytes])
 
 
 @struct(kw_only=True)

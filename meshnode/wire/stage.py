@@ -24,7 +24,7 @@ from meshnode.ports import (
     StagePrepare,
     Vote,
     VoteKind,
-    WholePack,
+    steps_of,
 )
 from meshnode.v1 import replication_pb2
 from meshnode.wire.reads import generation_of
@@ -88,19 +88,10 @@ def stage_messages(message: StageMessage) -> Iterator[bytes]:
                 is_last = start + CHUNK_BYTES_MAX >= len(fix.tail)
                 yield replication_pb2.PrepareRequest(fix=piece, complete=is_last).SerializeToString()
         case StagePrepare(round_, pack):
-            for step in () if pack is None else _steps_of(pack):
+            for step in () if pack is None else steps_of(pack, CHUNK_BYTES_MAX):
                 yield from stage_messages(step)
             for round_piece, is_complete in round_messages(round_):
                 yield replication_pb2.PrepareRequest(round=round_piece, complete=is_complete).SerializeToString()
-
-
-def _steps_of(pack: WholePack) -> Iterator[StageMessage]:
-    """How a pack in memory travels in a stream."""
-    for start in range(0, len(pack.data), CHUNK_BYTES_MAX):
-        yield StageChunk(pack.data[start : start + CHUNK_BYTES_MAX])
-    yield StageFix(pack.fix)
-    for start in range(0, len(pack.index), CHUNK_BYTES_MAX):
-        yield StageIndex(pack.index[start : start + CHUNK_BYTES_MAX])
 
 
 class StageReader:

@@ -98,6 +98,28 @@ def test_a_pack_that_is_not_small_goes_ahead_of_its_round_where_the_link_is_too_
     play(story)
 
 
+@pytest.mark.parametrize(("pushes", "padding", "bytes_a_second"), [(1, 6_000_000, 50_000), (50, 120_000, 200_000)])
+def test_objects_may_take_longer_to_arrive_than_votes_may(
+    monkeypatch, pushes: int, padding: int, bytes_a_second: int
+) -> None:
+    carry = MemoryPeers._over_link
+
+    async def slowly(peers, node, messages) -> AsyncIterator[StageMessage]:
+        async for message in carry(peers, node, messages):
+            carried = message.pack if isinstance(message, StagePrepare) else message
+            await asyncio.sleep(len(getattr(carried, "data", b"")) / bytes_a_second)
+            yield message
+
+    async def story(cluster: MemoryCluster) -> None:
+        await begin(cluster)
+        monkeypatch.setattr(MemoryPeers, "_over_link", slowly)
+        sent = [push(cluster, "n1", NAME, [(branch(one), "", oid(one + 1))], padding=padding) for one in range(pushes)]
+        assert all("ok refs/" in report for report in await asyncio.gather(*sent))
+        assert not (await cluster.record(NAME)).inconsistent
+
+    play(story)
+
+
 def test_many_pushes_take_few_rounds_and_each_keeps_its_own() -> None:
     async def story(cluster: MemoryCluster) -> None:
         before = await begin(cluster)

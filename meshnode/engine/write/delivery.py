@@ -39,7 +39,7 @@ from meshnode.engine.write.shared_rounds import (
     SharedRounds,
     SmallWrite,
 )
-from meshnode.engine.write.shipping import Shipment
+from meshnode.engine.write.shipping import CHUNK_BYTES, Shipment
 from meshnode.engine.write.writer import ATTEMPTS_MAX, Draft, Request, Writer
 from meshnode.ports import (
     Built,
@@ -54,9 +54,6 @@ from meshnode.ports import (
     WholePack,
     WriteResult,
 )
-
-CHUNK_BYTES: Final = 512 << 10
-"""Size of the messages between nodes; a stream's cost goes by messages up to about this size."""
 
 LOOK_BYTES: Final = 16 << 20
 """How much of a pack comes between two looks at how much may."""
@@ -305,6 +302,7 @@ class Delivery:
         writer, key = self._writer, self.key
         async with writer.shipment(key, self.round_id, self._object_format, self._record) as shipment:
             has_pack = await self._receive(shipment, pack, edits, shallow=shallow, leave_out=leave_out)
+            await shipment.let_arrive()
 
             async def draft(at: RecordAt, snapshot: RefsSnapshot | None) -> Draft | None:
                 check_input_size(at.config, self._size_bytes)
@@ -336,7 +334,7 @@ class Delivery:
         """Take the pack in and check what it brings; whether there was one."""
         disk = self._writer.replicas.disk
         if isinstance(pack, WholePack):
-            shipment.bring(pack)
+            await shipment.bring(pack)
             await disk.packs.take_whole(self.key, shipment.round_id, self._object_format, pack)
             return True
         oids, commits = await in_background(len(edits), new_tips, edits)

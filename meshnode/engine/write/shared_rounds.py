@@ -218,9 +218,9 @@ class SharedRounds:
         async with writer.shipment(key, round_.round_id, round_.object_format, at.record) as shipment:
             if packs := _packs_of(writes):
                 whole = writer.replicas.disk.packs.join(packs, round_.object_format)
-                shipment.bring(whole)
                 try:
                     await writer.replicas.disk.packs.take_whole(key, round_.round_id, round_.object_format, whole)
+                    await shipment.bring(whole)
                 except BaseException:  # later not: this node may have voted, and the round be published
                     await writer.replicas.clean_up(writer.replicas.disk.store.discard(key, round_.round_id))
                     raise

@@ -33,16 +33,23 @@ from meshnode.ports import (
     Vote,
     VoteKind,
     WholePack,
+    steps_of,
 )
 
+CHUNK_BYTES: Final = 512 << 10
+"""Size of the messages between nodes; a stream's cost goes by messages up to about this size."""
+AHEAD_BYTES_MIN: Final = 1 << 20
+"""A pack in memory that is longer needs a stream anyway."""
 QUEUE_MESSAGES_MAX: Final = 16
-"""Messages, of at most 512 KiB, that wait for one replica: a push may be 8 MiB ahead of its slowest needed replica."""
+"""Messages that wait for one replica: a push may be 8 MiB ahead of its slowest needed replica."""
 STALL_MS: Final = 2_000
 """How long a full queue is waited for while the quorum does not need the node."""
 NEEDED_STALL_MS: Final = 60_000
 """How long a full queue is waited for at all: a node that takes no message in a minute has a disk that hangs."""
 READ_REPLICA_STALL_MS: Final = 50
 """The same for a read replica, once a push: what it could not take it fetches later."""
+ARRIVAL_STALL_MS: Final = 10_000
+"""How long a round waits for any queue to grow shorter before it begins regardless."""
 
 STREAM: Final = "round-stream"
 LATE_STREAM: Final = "read-replica-stream"
@@ -88,6 +95,8 @@ class Shipment:
         self._finishing: list[asyncio.Task[None]] = []
         """Wait for room for the round itself."""
         self._pack: WholePack | None = None
+        self._taken = asyncio.Event()
+        """Set when a queue has grown shorter."""
 
     @property
     def round_id(self) -> RoundId:
@@ -147,9 +156,39 @@ class Shipment:
             except asyncio.QueueFull:
                 await self._wait_for_room(node, queue, message)
 
-    def bring(self, pack: WholePack) -> None:
-        """Have the round take all of its objects with it, where nothing was offered before."""
-        self._pack = pack
+    async def let_arrive(self) -> None:
+        """Wait until a quorum has taken what is queued, and for the others as long again.
+
+        On a thin link that is many seconds: within the round they would hold the write slot, and use up the time for votes.
+        """
+        loop, own = asyncio.get_running_loop(), {self._own}
+        began_s = loop.time()
+        with suppress(TimeoutError):
+            while (behind := self._behind()) and not can_reach_quorum(own, self._voters() - behind, self._replicas):
+                await self._next_taken(ARRIVAL_STALL_MS / 1000)
+            until_s = 2 * loop.time() - began_s
+            while self._behind() and loop.time() < until_s:
+                await self._next_taken(until_s - loop.time())
+
+    def _voters(self) -> set[NodeId]:
+        return {node for node in self._nodes if node in self._believed and node not in self._lost}
+
+    def _behind(self) -> set[NodeId]:
+        return {node for node, queue in self._queues.items() if not queue.empty()} & self._voters()
+
+    async def _next_taken(self, time_s: float) -> None:
+        self._taken.clear()
+        async with asyncio.timeout(time_s):
+            await self._taken.wait()
+
+    async def bring(self, pack: WholePack) -> None:
+        """Have the round take all of its objects with it, or send them ahead where they are many. Nothing was offered before."""
+        if len(pack.data) <= AHEAD_BYTES_MIN:
+            self._pack = pack
+            return
+        for step in steps_of(pack, CHUNK_BYTES):
+            await self.offer(step)
+        await self.let_arrive()
 
     def finish(self, round_: Round) -> None:
         """Queue the round itself, the last message of every stream; a node that has no room for it keeps no other waiting."""
@@ -218,6 +257,7 @@ class Shipment:
     def _lose(self, node: NodeId, reason: str, generation: Generation = BEGINNING) -> None:
         if node not in self._lost:
             self._lost[node] = reason
+            self._taken.set()
             self._on_vote(VoteMissing(node, reason, generation))
             while node in self._queues and not self._queues[node].empty():  # whoever waits for room goes on
                 self._queues[node].get_nowait()
@@ -226,6 +266,7 @@ class Shipment:
         queue = self._queues[node]
         while True:
             message = await queue.get()
+            self._taken.set()
             yield message
             if isinstance(message, StagePrepare):
                 return

@@ -7,11 +7,13 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 
 import pytest
 
+from meshnode.base.errors import PeerUnavailable
 from meshnode.base.ids import NodeId, PartitionId, RepositoryId, RoundId
 from meshnode.core.round import ReplicaKey
 from meshnode.core.write import VoteGranted, VoteMissing
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.write.shipping import (
+    ARRIVAL_STALL_MS,
     NEEDED_STALL_MS,
     QUEUE_MESSAGES_MAX,
     READ_REPLICA_STALL_MS,
@@ -131,6 +133,44 @@ def test_a_node_that_hangs_holds_a_push_up_for_a_minute_at_most() -> None:
     outcome, sent_s = ship(n2=hang, n3=hang)
     assert set(outcome.values()) == {"too slow to keep up with the push"}
     assert sent_s == (STALL_MS + NEEDED_STALL_MS) / 1_000
+
+
+def taking(pause_s: float) -> Prepare:
+    async def take(messages: AsyncIterator[StageMessage]) -> Vote:
+        async for _ in messages:
+            await asyncio.sleep(pause_s)
+        raise AssertionError("no round comes")
+
+    return take
+
+
+async def breaking_off(_messages: AsyncIterator[StageMessage]) -> Vote:
+    await asyncio.sleep(1)
+    raise PeerUnavailable("gone")
+
+
+@pytest.mark.parametrize(
+    ("n2", "n3", "waited_s"),
+    [
+        (taking(2), taking(2), 20),
+        (taking(2), taking(3), 30),
+        (taking(2), hang, 40),
+        (take_all, taking(2), 0),
+        (taking(2), breaking_off, 20),
+        (breaking_off, breaking_off, 1),
+        (hang, hang, ARRIVAL_STALL_MS / 1_000),
+    ],
+)
+def test_a_round_waits_until_a_quorum_has_its_objects_and_for_the_others_as_long_again(n2, n3, waited_s) -> None:
+    async def run() -> float:
+        supervisor = Supervisor()
+        async with a_shipment(FakePeers(n2=n2, n3=n3, n4=hang), (N2, N3, N4), supervisor, [N4]) as shipment:
+            for _ in range(11):
+                await shipment.offer(StageChunk(b"x"))
+            await shipment.let_arrive()
+            return asyncio.get_running_loop().time()
+
+    assert run_virtual(run()) == waited_s
 
 
 @pytest.mark.parametrize("end", ["the client leaves", "the round is over"])
