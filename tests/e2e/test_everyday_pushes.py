@@ -32,6 +32,8 @@ STEPS = {
     "a moved directory": "git mv new src/newer; git commit -qm moved; git push",
     "a link, a mode, attributes": "ln -s src/a link; chmod +x more; echo '*.c text' > .gitattributes; edit src/a; git push",
     "a picture": "head -c 500000 /dev/urandom > shot.png; edit src/a; git push",
+    "a submodule's commit": "git update-index --add --cacheinfo 160000,$(git rev-parse HEAD),lib; mkdir lib; git commit -qm lib; git push",
+    "a message in Latin-1": "git -c i18n.commitEncoding=latin1 commit -q --allow-empty -m $'caf\\xe9'; git push",
     "a rebase": f"{ELSEWHERE}; git pull -q --rebase origin main; git push --force-with-lease",
     "a merge of the default branch": f"{ELSEWHERE}; git pull -q --no-rebase --no-edit origin main; git push",
     "a squash": "git reset -q --soft origin/main; git commit -qm all; git push --force-with-lease",

@@ -9,7 +9,8 @@ from meshnode.base.errors import Corrupt
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_checks import split_tree
-from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, OBJECTS_MAX, object_id
+from meshnode.git.replica.object_ids import object_id
+from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, OBJECTS_MAX
 from meshnode.ports import Built, BuiltObject, ObjectKind
 
 BYTES_MAX: Final = CONTENT_BYTES_MAX

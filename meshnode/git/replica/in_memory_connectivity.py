@@ -250,8 +250,7 @@ class _Links:
             if kind == "blob" and row.startswith(b"100") and row.find(b" .git") < 0:
                 continue  # most are such
             mode, _, name = row[: -length - 1].partition(b" ")
-            is_unchecked = not brought.is_checked and row not in before
-            if is_unchecked and (mode == _GITLINK or (name in READ_BY_GIT and not self._is_plain(name, oid))):
+            if name in READ_BY_GIT and not (brought.is_checked or row in before or self._is_plain(name, oid)):
                 return False
             if mode == _GITLINK:
                 continue

@@ -34,7 +34,6 @@ _TAG: Final = {
     size: re.compile(rb"object [0-9a-f]{%d}\ntype commit\ntag %s\ntagger %s\n" % (size, _TAG_NAME, _PERSON))
     for size in (40, 64)
 }
-_UNPRINTABLE: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 _ENTRY: Final = {size: re.compile(rb"([0-7]+ [^\0]+\0.{%d})|.+" % size, re.DOTALL) for size in (20, 32)}
 """What is no entry takes all the rest with it: a search would go through that again for each beginning that it finds."""
 _NAME: Final = re.compile(rb"(40000|100644|100755|120000|160000) ([^\0/]{1,255})\0|.+", re.DOTALL)
@@ -57,24 +56,14 @@ _FILES: Final = {b"100644", b"100755"}
 
 
 def is_plain_commit(content: bytes, hash_bytes: int) -> bool:
-    """Whether a commit is as git writes it, with text for a message."""
+    """Whether a commit is as git writes it."""
     head = _COMMIT[2 * hash_bytes].match(content)
-    return head is not None and b"\n\n" in content[head.end() - 1 :] and _is_text(content)
+    return head is not None and b"\n\n" in content[head.end() - 1 :] and b"\0" not in content
 
 
 def is_plain_tag(content: bytes, hash_bytes: int) -> bool:
-    """Whether a tag is of a commit and as git writes it, with a usual name and text for a message."""
-    return _TAG[2 * hash_bytes].match(content) is not None and _is_text(content)
-
-
-def _is_text(content: bytes) -> bool:
-    if _UNPRINTABLE.search(content):
-        return False
-    try:
-        content.decode()
-    except UnicodeDecodeError:
-        return False
-    return True
+    """Whether a tag is of a commit and as git writes it, with a usual name."""
+    return _TAG[2 * hash_bytes].match(content) is not None and b"\0" not in content
 
 
 def split_tree(content: bytes, hash_bytes: int) -> list[bytes]:

@@ -16,14 +16,13 @@ from collections.abc import Mapping
 from struct import Struct
 from typing import Final, NamedTuple
 
-import pygit2
-
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
+from meshnode.base.errors import InvalidRequest, MeshError
 from meshnode.base.ids import ObjectId
 from meshnode.base.structs import struct
 from meshnode.git.replica.deflating import deflate
 from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.pack_format import HASHES, checksum_of, format_entry_header
+from meshnode.git.replica.object_ids import object_id
+from meshnode.git.replica.pack_format import checksum_of, format_entry_header
 from meshnode.git.replica.packs import KINDS, OFS_DELTA, REF_DELTA, SIZE_BITS_MAX, apply_delta, made_size
 from meshnode.ports import Built
 
@@ -240,23 +239,6 @@ class SmallPack:
             base = self._whole[base]
         known = self.objects.get(base)
         return bases.get(base) if known is None else (known.kind, known.content)
-
-
-def object_id(object_format: str, kind: str, content: bytes) -> ObjectId:
-    """The id of an object.
-
-    What of a file's content was made to have the id of another one is found out, as git does: the hash says so. Commits and
-    trees that pass `object_checks` have no room for that.
-
-    Raises Corrupt for such content.
-    """
-    if object_format == "sha1" and kind == "blob":
-        try:
-            return ObjectId(str(pygit2.hash(content)))
-        except (pygit2.GitError, ValueError) as error:
-            raise Corrupt("content was made to have another object's id") from error
-    whole = b"%s %d\0%b" % (kind.encode(), len(content), content)
-    return ObjectId(HASHES[object_format](whole, usedforsecurity=False).hexdigest())
 
 
 def format_entry(kind: str, content: bytes, *, is_thorough: bool = False) -> bytes:

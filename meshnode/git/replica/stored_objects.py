@@ -26,8 +26,8 @@ from meshnode.git.disk.layout import Layout, alternates_of
 from meshnode.git.disk.threads import THREADS_MAX
 from meshnode.git.process.object_pool import IDLE_MAX
 from meshnode.git.replica.journal import HASH_BYTES
+from meshnode.git.replica.object_ids import object_id
 from meshnode.git.replica.pack_directory import files_in, names_in
-from meshnode.git.replica.pack_parser import object_id
 from meshnode.git.replica.packs import open_pack_of
 from meshnode.ports import ObjectInfo, ObjectKind, RawObject
 

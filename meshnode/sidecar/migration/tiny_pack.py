@@ -20,7 +20,8 @@ from meshnode.base.ids import ObjectId
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_checks import is_plain_tree, split_tree
-from meshnode.git.replica.pack_parser import OBJECTS_MAX, SmallPack, WholeObject, format_entry, object_id
+from meshnode.git.replica.object_ids import object_id
+from meshnode.git.replica.pack_parser import OBJECTS_MAX, SmallPack, WholeObject, format_entry
 from meshnode.git.replica.pack_writer import write_pack
 
 PACKS_MAX: Final = 4

@@ -23,8 +23,9 @@ from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.read.revisions import GitRevisions
 from meshnode.git.replica.description import describe_disk
 from meshnode.git.replica.joined_packs import PACKS, PACKS_MIN, join_packs
+from meshnode.git.replica.object_ids import object_id
 from meshnode.git.replica.objects import GitPackStore
-from meshnode.git.replica.pack_parser import format_entry, object_id
+from meshnode.git.replica.pack_parser import format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import REF_DELTA, open_pack_of
 from meshnode.git.replica.small_steps import CROWD

@@ -10,7 +10,8 @@ import pytest
 from isal import isal_zlib
 
 from meshnode.git.replica.deflating import deflate
-from meshnode.git.replica.pack_parser import SmallPack, format_entry, object_id
+from meshnode.git.replica.object_ids import object_id
+from meshnode.git.replica.pack_parser import SmallPack, format_entry
 from meshnode.git.replica.pack_writer import write_pack
 
 TEXT = Path(__file__).read_bytes()

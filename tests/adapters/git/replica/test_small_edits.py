@@ -9,7 +9,8 @@ import pytest
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import HEAD
 from meshnode.git.replica import small_steps, store
-from meshnode.git.replica.pack_parser import format_entry, object_id
+from meshnode.git.replica.object_ids import object_id
+from meshnode.git.replica.pack_parser import format_entry
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.upkeep import LOOSE_MIN
 from tests.adapters.git.replica.test_small_steps import MANY, Node, crowded, node

@@ -5,23 +5,25 @@ from __future__ import annotations
 import re
 import struct
 import subprocess
+import sys
 import zlib
 from hashlib import sha1
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
 from meshnode.base.errors import Corrupt, InvalidRequest
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_file, is_plain_tag, is_plain_tree, split_tree
+from meshnode.git.replica.object_ids import object_id
 from meshnode.git.replica.pack_parser import (
     CONTENT_BYTES_MAX,
     DELTA_BYTES_MAX,
     OBJECTS_MAX,
     SmallPack,
     format_entry,
-    object_id,
 )
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packs import apply_delta
@@ -148,9 +150,9 @@ def test_a_long_chain_of_deltas_ends() -> None:
 def test_plain_commits() -> None:
     assert is_plain_commit(COMMIT, 20)
     assert is_plain_commit(COMMIT.replace(b"\n\nWords.", b"\ngpgsig -----BEGIN\n x\n -----END\n\nW\xc3\xb6rter."), 20)
+    assert is_plain_commit(COMMIT.replace(b"Words", b"W\xf6rter \x1b[1m"), 20)
     for odd in (
         COMMIT.replace(b"Words", b"W\0rds"),
-        COMMIT.replace(b"Words", b"W\xffrds"),
         COMMIT.replace(b"A <a", b"<a"),
         COMMIT.replace(b" +0000", b" 0000"),
         COMMIT.replace(b"1700000000", b"01700000000"),
@@ -275,11 +277,38 @@ def findings_in(tmp_path: Path, entries: dict[ObjectId, bytes]) -> list[str]:
     return [line for line in lines if not line.endswith(": broken links")]
 
 
-def test_content_made_to_share_an_id_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(_: bytes) -> str:
+ROOMY = [
+    ("blob", b"x"),
+    ("commit", COMMIT + b"\xf6"),
+    ("tag", TAG + b"\x1b"),
+    ("tree", entry(b"100644", b"a") + entry(b"160000", b"m")),
+]
+
+
+@pytest.mark.parametrize(("kind", "content"), ROOMY)
+def test_content_made_to_share_an_id_is_found_out(monkeypatch: pytest.MonkeyPatch, kind: str, content: bytes) -> None:
+    def refuse(*_: object) -> str:
         raise ValueError("SHA1 collision attack detected")
 
-    monkeypatch.setattr("meshnode.git.replica.pack_parser.pygit2.hash", refuse)
+    monkeypatch.setattr("meshnode.git.replica.object_ids.pygit2.hash", refuse)
+    monkeypatch.setattr("meshnode.git.replica.object_ids._STORE", SimpleNamespace(write=refuse))
     with pytest.raises(Corrupt, match="another object's id"):
-        object_id("sha1", "blob", b"x")
-    assert SmallPack.parse(packed(("blob", b"x")), "sha1") is None
+        object_id("sha1", kind, content)
+    assert SmallPack.parse(packed((kind, content)), "sha1") is None
+
+
+def test_threads_take_ids_at_once_and_get_those_of_git() -> None:
+    """In a process of its own: libgit2's lock and the interpreter's can stop each other."""
+    program = f"""
+import hashlib, sys
+from concurrent.futures import ThreadPoolExecutor
+from meshnode.git.replica.object_ids import object_id
+
+def is_right(one):
+    kind, content = one
+    return object_id("sha1", kind, content) == hashlib.sha1(b"%b %d\\0%b" % (kind.encode(), len(content), content)).hexdigest()
+
+sys.setswitchinterval(1e-6)
+assert all(ThreadPoolExecutor(4).map(is_right, {ROOMY!r} * 2_000))
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
