@@ -1,6 +1,6 @@
 """Checks the connectivity of a small push without a git process: what it leads to is in it, or reached by references.
 
-    tips -> commits of the pack -> parents: in the pack too, named by a reference, or not far below a likely one
+    tips -> commits of the pack -> parents: in the pack too, named by a reference, or below a likely one
                                 -> trees of the pack -> entries: in the pack too, or in a tree of such a parent,
                                                         or of a likely reference: a shallow clone sends nothing that one has
 
@@ -51,6 +51,9 @@ Read = Callable[[Sequence[ObjectId], int], Awaitable[list[RawObject | None]]]
 Likely = Callable[[Collection[ObjectId]], Awaitable[Iterable[ObjectId]]]
 """What those references hold that most likely lead to these parents, which none names."""
 
+Far = Callable[[Collection[ObjectId], Collection[ObjectId]], Awaitable[bool]]
+"""Whether some commits surely lie below others, however far. It takes a process, so not in the write slot. Raises MeshError."""
+
 
 async def find_footing(
     read: Read, pack: NewPack, tips: Collection[ObjectId], references: Collection[str]
@@ -68,7 +71,13 @@ async def find_footing(
 
 
 async def find_footing_of(
-    read: Read, brought: Brought, tips: Collection[ObjectId], references: Collection[str], likely: Likely | None = None
+    read: Read,
+    brought: Brought,
+    tips: Collection[ObjectId],
+    references: Collection[str],
+    likely: Likely | None = None,
+    *,
+    far: Far | None = None,
 ) -> frozenset[str] | None:
     """`find_footing` for objects that were read already."""
 
@@ -84,7 +93,7 @@ async def find_footing_of(
                 return None
             footing = {oid for oid in links.parents if oid in references}
             if unnamed := links.parents.keys() - footing:
-                if (leading := await _find_leading(read, await starts(unnamed), unnamed)) is None:
+                if (leading := await _find_leading(read, await starts(unnamed), unnamed, far)) is None:
                     return None
                 footing |= leading
             if not await links.meet(read):
@@ -100,13 +109,20 @@ async def find_footing_of(
         return None
 
 
-async def _find_leading(read: Read, starts: Iterable[ObjectId], wanted: set[ObjectId]) -> set[ObjectId] | None:
-    """Some of `starts` that lead to all `wanted` commits; None where one of these is not among their nearest ancestors."""
+async def _find_leading(
+    read: Read, starts: Iterable[ObjectId], wanted: set[ObjectId], far: Far | None
+) -> set[ObjectId] | None:
+    """Some of `starts` that lead to all `wanted` commits; None where one of these is not found."""
     start_of = {oid: oid for oid in starts}
     level = list(start_of)
     while not wanted <= start_of.keys():
-        if not level or len(start_of) > ANCESTORS_MAX:
+        if not level:
             return None
+        if len(start_of) > ANCESTORS_MAX:
+            left = sorted(wanted - start_of.keys())
+            leading = {start_of[oid] for oid in (*level, *wanted.difference(left))}
+            is_found = far is not None and await _are_commits(read, left) and await far(left, leading)
+            return leading if is_found else None
         commits, level = await read(level, LEVEL_BYTES_MAX), []
         for raw in commits:
             if raw is not None and raw.info.kind is ObjectKind.COMMIT and (found := _COMMIT.match(raw.data)):
@@ -115,6 +131,10 @@ async def _find_leading(read: Read, starts: Iterable[ObjectId], wanted: set[Obje
                         start_of[parent] = start_of[raw.info.oid]
                         level.append(parent)
     return {start_of[oid] for oid in wanted}
+
+
+async def _are_commits(read: Read, oids: Sequence[ObjectId]) -> bool:
+    return all(raw is not None and raw.info.kind is ObjectKind.COMMIT for raw in await read(oids, LEVEL_BYTES_MAX))
 
 
 def _parents_in(commit: re.Match[bytes]) -> list[ObjectId]:

@@ -6,6 +6,7 @@ Source: git-pack-objects(1), git-cat-file(1).
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Collection, Sequence
+from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -19,6 +20,7 @@ from meshnode.git.process.failure import has_unread
 from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.connectivity import REFERENCES_MIN, Connectivity
 from meshnode.git.replica.delta_search import WINDOW
+from meshnode.git.replica.far_ancestors import FarAncestors
 from meshnode.git.replica.foreign_bases import ForeignBases
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS, GitIngest, index_arguments
 from meshnode.git.replica.journal import HASH_BYTES
@@ -58,6 +60,7 @@ class GitPackStore:
         self._joined: WholePack | None = None
         """What `join` has just made: its checksums need no check."""
         self._foreign = ForeignBases()
+        self._far = FarAncestors(replicas)
         index_arguments(push)
 
     async def open_ingest(
@@ -125,15 +128,15 @@ class GitPackStore:
         state = await self._replicas.load_state(key)
         if self._objects is None or state is None:
             return None
-        around = self._around(key, self._objects, names, near)
+        around, far = self._around(key, self._objects, names, near), partial(self._far.are_reached, key)
         if not data or data == empty_pack(state.object_format):
             if catch_up is not None:
                 await catch_up()
-            return await NamedTips.read(around, tips, commits)
+            return await NamedTips.read(around, tips, commits, far=far)
         push, room = None, (self._room, (key, round_id))
         try:
             push = await GitSmallPush.read(
-                around, data, state.object_format, tips, commits, catch_up=catch_up, room=room
+                around, data, state.object_format, tips, commits, catch_up=catch_up, room=room, far=far
             )
         finally:
             if push is None:

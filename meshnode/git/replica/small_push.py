@@ -20,7 +20,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.applied_objects import read_applied
 from meshnode.git.replica.foreign_bases import ForeignBases
-from meshnode.git.replica.in_memory_connectivity import Brought, find_footing_of
+from meshnode.git.replica.in_memory_connectivity import Brought, Far, find_footing_of
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_tag, is_plain_tree, split_tree
 from meshnode.git.replica.pack_parser import CONTENT_BYTES_MAX, LONG_BYTES_MAX, SmallPack, WholeObject
@@ -145,6 +145,7 @@ class GitSmallPush:
         *,
         catch_up: CatchUp | None = None,
         room: tuple[SmallRoom, Hashable] | None = None,
+        far: Far | None = None,
     ) -> GitSmallPush | None:
         """Read and check a pack; None where git must. Raises InvalidRequest as `SmallPack.parse`.
 
@@ -167,14 +168,14 @@ class GitSmallPush:
         if brought is None or not brought.kinds.keys() >= {*tips} or {*map(brought.kinds.get, commits)} - {"commit"}:
             return None
         push = cls(around, pack, brought, tips)
-        return push if await push._find_footing() else None
+        return push if await push._find_footing(far) else None
 
     async def stands_firm(self) -> bool:
         """Whether references still lead to what the push leaves out."""
-        references = await self._around.references()
-        if references is None:
-            return False
-        return all(oid in references for oid in self._footing) or await self._find_footing()
+        footing = await _follow(self._around, self._footing)
+        if footing is not None:
+            self._footing = footing
+        return footing is not None or await self._find_footing()
 
     def lead_to(self, descendant: ObjectId) -> set[ObjectId]:
         """The commits that `descendant` leads to, up to the first ones that the push does not bring."""
@@ -200,11 +201,12 @@ class GitSmallPush:
         links = None if found is None else _PARENTS.match(found.content)
         return [] if links is None else [ObjectId(word.decode()) for word in links[1].split()[1::2]]
 
-    async def _find_footing(self) -> bool:
-        references = await self._around.references()
+    async def _find_footing(self, far: Far | None = None) -> bool:
+        around = self._around
+        references = await around.references()
         if references is None:
             return False
-        footing = await find_footing_of(self._around.read, self._brought, self._tips, references, self._around.likely)
+        footing = await find_footing_of(around.read, self._brought, self._tips, references, around.likely, far=far)
         if footing is not None:
             self._footing = footing
         return footing is not None
@@ -217,19 +219,20 @@ class NamedTips:
     size_bytes: Final = 0
     stored_bytes: Final = 0
 
-    def __init__(self, around: Surroundings, tips: Collection[ObjectId]) -> None:
+    def __init__(self, around: Surroundings, tips: Collection[ObjectId], footing: frozenset[str]) -> None:
         self._around = around
-        self._tips = tips
-        self._footing: frozenset[str] = frozenset(tips)
+        self._tips = frozenset(tips)
+        self._footing = footing
 
     @classmethod
     async def read(
-        cls, around: Surroundings, tips: Collection[ObjectId], commits: Collection[ObjectId]
+        cls, around: Surroundings, tips: Collection[ObjectId], commits: Collection[ObjectId], *, far: Far | None = None
     ) -> NamedTips | None:
         """Check what a write names; None where git must."""
-        push = cls(around, tips)
-        if not await push.stands_firm():
+        footing = await _follow(around, frozenset(tips), far) if tips else frozenset()
+        if footing is None:
             return None
+        push = cls(around, tips, footing)
         try:
             found = await around.read(sorted(commits), CONTENT_BYTES_MAX)
         except MeshError:
@@ -237,18 +240,22 @@ class NamedTips:
         return push if all(raw is not None and raw.info.kind is ObjectKind.COMMIT for raw in found) else None
 
     async def stands_firm(self) -> bool:
-        """Whether references name all of it now, or likely ones lead there in a few steps."""
+        """Whether references name all of it now, or likely ones still lead there."""
         if not self._tips:
             return True
-        references = await self._around.references()
-        if references is None:
-            return False
-        if not all(oid in references for oid in self._footing):
-            footing = await find_footing_of(self._around.read, _NOTHING, self._tips, references, self._around.likely)
-            if footing is None:
-                return False
-            self._footing = footing
-        return True
+        footing = await _follow(self._around, self._footing) or await _follow(self._around, self._tips)
+        self._footing = footing or self._footing
+        return footing is not None
+
+
+async def _follow(around: Surroundings, oids: frozenset[str], far: Far | None = None) -> frozenset[str] | None:
+    """What references hold that are these or lead to them; None where none are found. Mostly branches have only moved on a little."""
+    references = await around.references()
+    if references is None:
+        return None
+    if all(oid in references for oid in oids):
+        return oids
+    return await find_footing_of(around.read, _NOTHING, [*map(ObjectId, oids)], references, around.likely, far=far)
 
 
 def _take_apart(data: bytes | Built, object_format: str) -> Awaitable[SmallPack | None]:

@@ -20,7 +20,7 @@ from meshnode.core.round import Round, WriteKind
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.object_pool import ObjectPool
-from meshnode.git.replica import pack_parser, small_push, small_room, stored_objects
+from meshnode.git.replica import far_ancestors, pack_parser, small_push, small_room, stored_objects
 from meshnode.git.replica.connectivity import Connectivity
 from meshnode.git.replica.foreign_bases import GENERATION_BYTES_MAX, PACK_BYTES_MAX, UNOPENED_MAX, ForeignBases
 from meshnode.git.replica.in_memory_connectivity import ANCESTORS_MAX
@@ -156,9 +156,39 @@ async def test_a_push_may_stand_on_the_default_branch_as_it_was_not_long_ago(rep
     main = await line(replica, MAIN, FIRST, ANCESTORS_MAX + 2)
     assert await replica.read(make_commit(main[1].oid, "begun", root), root, new, names=[SIDE]) is not None
     assert await replica.read(make_commit(main[1].oid, "begun", root), root, names=[SIDE]) is None, "a file is missing"
-    assert await replica.read(make_commit(main[0].oid, "too far", root), root, new, names=[SIDE]) is None
     assert await replica.read(make_commit("1" * 40, "nowhere", root), root, new, names=[SIDE]) is None
     assert await replica.read(make_commit(ROOT.oid, "on a tree", root), root, new, names=[SIDE]) is None
+
+
+async def test_a_write_may_stand_far_below_a_branch_and_git_is_asked_once(replica: Replica) -> None:
+    (lost,) = await line(replica, MAIN, FIRST, 1)
+    main = await line(replica, MAIN, FIRST, ANCESTORS_MAX + 5)
+    name = partial(replica.stores.packs.read_small, KEY, PUSH, b"")
+    writes = [await replica.read(make_commit(main[0].oid, "old", ROOT)), await name([main[0].oid, main[-2].oid])]
+    assert await replica.read(make_commit(lost.oid, "here by chance", ROOT)) is None
+    assert await name([main[0].oid, lost.oid]) is None
+    with patch.object(Connectivity, "_walk", side_effect=AssertionError):
+        assert await replica.read(make_commit("1" * 40, "nowhere", ROOT)) is None
+    await line(replica, MAIN, main[-1], 2)
+    with patch.object(Connectivity, "_walk", side_effect=AssertionError):
+        assert [await write.stands_firm() for write in writes] == [True, True]
+    await line(replica, MAIN, FIRST, ANCESTORS_MAX + 6)
+    with patch.object(Connectivity, "_walk", side_effect=AssertionError):
+        assert [await write.stands_firm() for write in writes] == [False, False]
+
+
+async def test_walks_to_far_ancestors_are_few_and_end(replica: Replica, monkeypatch) -> None:
+    main, walks = await line(replica, MAIN, FIRST, ANCESTORS_MAX + 5), []
+
+    async def hang(*_: object) -> None:
+        walks.append(asyncio.get_running_loop().create_future())
+        assert sum(not walk.done() for walk in walks) <= far_ancestors.PROCESSES_MAX
+        await walks[-1]
+
+    monkeypatch.setattr(Connectivity, "is_reachable", hang)
+    monkeypatch.setattr(far_ancestors, "TIME_MS", 300)
+    pushes = [replica.read(make_commit(main[0].oid, f"{number}", ROOT)) for number in range(8)]
+    assert await asyncio.gather(*pushes) == [None] * 8
 
 
 async def test_a_write_may_stand_on_a_former_tip_of_any_branch_for_as_long_as_that_leads_there(
