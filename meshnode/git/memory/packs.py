@@ -123,9 +123,11 @@ class MemoryNamedTips:
 
 
 def join(pushes: Iterable[SmallPush]) -> WholePack:
-    """A pack of the objects of several pushes."""
-    objects = sorted({oid for push in pushes if isinstance(push, MemorySmallPush) for oid in push.pack.objects})
-    pack = MemoryPack(b"PACK" + bytes(_HEADER_BYTES - 4) + b" ".join(oid.encode() for oid in objects))
+    """A pack of the objects of several pushes, as long as the dots that stand for their content make it."""
+    packs = [push.pack for push in pushes if isinstance(push, MemorySmallPush)]
+    objects = b" ".join(oid.encode() for oid in sorted({oid for pack in packs for oid in pack.objects}))
+    content = b"." * sum(pack.data.count(b".") for pack in packs)
+    pack = MemoryPack(b"PACK" + bytes(_HEADER_BYTES - 4) + objects + content)
     fix = PackFix(
         pack_id=pack.pack_id,
         header=pack.data[:_HEADER_BYTES],
