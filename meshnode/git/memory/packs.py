@@ -38,7 +38,7 @@ class MemoryPack:
     @property
     def objects(self) -> frozenset[ObjectId]:
         """Every hex word of an object id's length."""
-        return frozenset(ObjectId(word.decode()) for word in _OBJECT.findall(self.data))
+        return frozenset(ObjectId(word.decode()) for word in _OBJECT.findall(self.data.rstrip(b".")))
 
 
 class MemoryQuarantines:
