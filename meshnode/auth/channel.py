@@ -46,11 +46,8 @@ KEEPALIVE_TIMEOUT_MS: Final = 3_000
 BULK_BYTES_MIN: Final = 512 << 10
 """A request of this length goes with the streams."""
 
-BULK_TIMEOUT_MS: Final = 30_000
-"""`KEEPALIVE_TIMEOUT_MS` of a connection for streams, where a probe waits behind megabytes."""
-
 BULK_IDLE_MS: Final = 60_000
-"""When such a connection is closed without a call: nothing keeps it warm, and a firewall may forget it without a word."""
+"""When their connection is made anew without a call: a firewall may forget it without a word."""
 
 BACKOFF_MS_MIN: Final = 100
 BACKOFF_MS_MAX: Final = 1_000
@@ -127,8 +124,7 @@ class SignedChannel:
         )
         self._channel = self._bulk = _open(target, credentials, options)
         if has_bulk_apart:
-            patient = {"grpc.keepalive_timeout_ms": BULK_TIMEOUT_MS, "grpc.client_idle_timeout_ms": BULK_IDLE_MS}
-            self._bulk = _open(target, credentials, [*(dict(options) | patient).items()])
+            self._bulk = _open(target, credentials, [*options, ("grpc.client_idle_timeout_ms", BULK_IDLE_MS)])
         self.target = target
 
     async def unary(
@@ -170,7 +166,7 @@ class SignedChannel:
         audiences: Sequence[str] = (),
     ) -> bytes:
         signed, all_metadata = await self._trust.sign(method, body, metadata, is_read=is_read, audiences=audiences)
-        channel = self._channel if len(body) < BULK_BYTES_MIN else self._for_bulk()
+        channel = self._choose(is_bulk=len(body) >= BULK_BYTES_MIN)
         open_call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
         try:
             call = open_call(body, timeout=timeout_ms / 1000, metadata=all_metadata)
@@ -206,7 +202,7 @@ class SignedChannel:
         """
         check_timeout(timeout_ms)
         return SignedStream(
-            self._for_bulk(),
+            self._choose(is_bulk=True),
             self._trust,
             method,
             messages,
@@ -216,9 +212,12 @@ class SignedChannel:
             is_read=is_read,
         )
 
-    def _for_bulk(self) -> grpc.aio.Channel:
-        """The second connection, unless it still waits to be tried again."""
-        return self._channel if _has_failed(self._bulk) else self._bulk
+    def _choose(self, *, is_bulk: bool) -> grpc.aio.Channel:
+        """The connection for a call. Each call has the second one made, and none waits for that or fails by it."""
+        if self._bulk is self._channel:
+            return self._channel
+        is_ready = self._bulk.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY
+        return self._bulk if is_bulk and is_ready and not _has_failed(self._channel) else self._channel
 
     @property
     def is_broken(self) -> bool:

@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
+import grpc
 import pytest
 
 from meshnode.auth.channel import BULK_BYTES_MIN, SignedChannel
@@ -45,16 +46,17 @@ class Way:
     link: FrozenLink
     membership: Leases
     replication: FakeReplication
+    dialled: list[SignedChannel]
 
 
 @pytest.fixture
 async def way() -> AsyncIterator[Way]:
-    replication = FakeReplication(node=N2)
+    replication, dialled = FakeReplication(node=N2), []
     site = Site(own=N2, replication=replication, transport=FakeTransport())
     async with site.serving(), frozen_link(site.port) as link:
 
         def dial(node: Node) -> SignedChannel:
-            return SignedChannel(
+            channel = SignedChannel(
                 node.grpc_url,
                 audience=node.node,
                 signer=site.signer("n1"),
@@ -65,11 +67,13 @@ async def way() -> AsyncIterator[Way]:
                 connect_ms=60_000,  # not what ends the calls here
                 has_bulk_apart=True,
             )
+            dialled.append(channel)
+            return channel
 
         membership = Leases({N2: node_entry(N2, f"127.0.0.1:{link.port}")})
         peers = GrpcPeers(N1, membership, dial, replication=ReplicationSettings(lease_ms=LEASE_MS))
         try:
-            yield Way(peers, GrpcTransport(peers, LimitSettings()), link, membership, replication)
+            yield Way(peers, GrpcTransport(peers, LimitSettings()), link, membership, replication, dialled)
         finally:
             link.thaw()
             await peers.close()
@@ -108,6 +112,10 @@ async def test_no_short_call_waits_behind_a_pack(way: Way, bulk: str) -> None:
         while True:
             yield StageChunk(bytes(100_000))
 
+    async with asyncio.timeout(30):
+        await way.peers.ping(N2)
+        while way.dialled[0]._bulk.get_state() is not grpc.ChannelConnectivity.READY:
+            await way.peers.ping(N2)
     way.link.bytes_max = 50_000
     stuck = asyncio.create_task(
         way.peers.prepare(N2, OPENING, chunks())
