@@ -102,12 +102,12 @@ def test_a_lone_writer_leaves_the_lead_to_the_node_that_a_large_pack_comes_from(
     async def story(cluster: MemoryCluster) -> None:
         usual, own, _ = await nodes(cluster)
         assert [await led_by(cluster, own, number) for number in range(1, 4)][-1] == own
-        body, goes_on = push_bytes([(branch(99), "", oid(99))], padding=2 << 20), asyncio.Event()
+        body, goes_on = push_bytes([(branch(99), "", oid(99))], padding=3 << 20), asyncio.Event()
 
         async def slowly() -> AsyncIterator[bytes]:
-            yield body[: 1 << 20]
+            yield body[: 2 << 20]
             await goes_on.wait()
-            yield body[1 << 20 :]
+            yield body[2 << 20 :]
 
         async def large() -> bytes:
             reply = await cluster.engine(usual).transport.receive_pack(request(NAME), slowly())
