@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Final
 
 from meshnode.auth.answers import CallFailed
+from meshnode.auth.channel import HEALTH
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ListenSettings
@@ -20,7 +21,6 @@ from meshnode.config.checks import is_loopback, parse_address
 from meshnode.core.keys import node_key
 from meshnode.core.nodes import Node, decode_node, encode_node
 from meshnode.peer.channels import ChannelFactory
-from meshnode.peer.liveness import HEALTH
 from meshnode.ports import Catalog, Clock, Compare, Put
 
 log = logging.getLogger("meshnode.app")

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from typing import Final
 
 import grpc
@@ -32,7 +33,7 @@ from meshnode.auth.tokens import MessageTrace, TokenSigner
 from meshnode.base.errors import InvalidRequest
 from meshnode.ports import Clock
 
-__all__ = ["MESSAGE_BYTES_MAX", "CallFailed", "SignedChannel", "SignedStream", "server_options"]
+__all__ = ["HEALTH", "MESSAGE_BYTES_MAX", "CallFailed", "SignedChannel", "SignedStream", "server_options"]
 
 MESSAGE_BYTES_MAX: Final = 8 << 20
 """Chunks are at most 1 MiB; pages of references may be larger."""
@@ -46,8 +47,10 @@ KEEPALIVE_TIMEOUT_MS: Final = 3_000
 BULK_BYTES_MIN: Final = 512 << 10
 """A request of this length goes with the streams."""
 
-BULK_IDLE_MS: Final = 60_000
-"""When their connection is made anew without a call: a firewall may forget it without a word."""
+BULK_WARM_MS: Final = 60_000
+"""How often their connection carries a health call while the other one is in use: a firewall forgets an idle one without a word."""
+
+HEALTH: Final = "/grpc.health.v1.Health/Check"
 
 BACKOFF_MS_MIN: Final = 100
 BACKOFF_MS_MAX: Final = 1_000
@@ -124,7 +127,9 @@ class SignedChannel:
         )
         self._channel = self._bulk = _open(target, credentials, options)
         if has_bulk_apart:
-            self._bulk = _open(target, credentials, [*options, ("grpc.client_idle_timeout_ms", BULK_IDLE_MS)])
+            self._bulk = _open(target, credentials, options)
+        self._warmed_ms = clock.monotonic_ms()
+        self._warming: asyncio.Task[None] | None = None
         self.target = target
 
     async def unary(
@@ -164,9 +169,10 @@ class SignedChannel:
         *,
         is_read: bool,
         audiences: Sequence[str] = (),
+        channel: grpc.aio.Channel | None = None,
     ) -> bytes:
         signed, all_metadata = await self._trust.sign(method, body, metadata, is_read=is_read, audiences=audiences)
-        channel = self._choose(is_bulk=len(body) >= BULK_BYTES_MIN)
+        channel = channel or self._choose(is_bulk=len(body) >= BULK_BYTES_MIN)
         open_call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
         try:
             call = open_call(body, timeout=timeout_ms / 1000, metadata=all_metadata)
@@ -217,7 +223,14 @@ class SignedChannel:
         if self._bulk is self._channel:
             return self._channel
         is_ready = self._bulk.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY
+        if is_ready and (now_ms := self._clock.monotonic_ms()) - self._warmed_ms >= BULK_WARM_MS:
+            self._warmed_ms = now_ms
+            self._warming = asyncio.create_task(self._warm(), name="bulk-health")
         return self._bulk if is_bulk and is_ready and not _has_failed(self._channel) else self._channel
+
+    async def _warm(self) -> None:
+        with suppress(CallFailed):
+            await self._ask(HEALTH, b"", BULK_WARM_MS // 2, (), is_read=False, channel=self._bulk)
 
     @property
     def is_broken(self) -> bool:
@@ -228,6 +241,8 @@ class SignedChannel:
         """Break off what is running and close the connection. Idempotent."""
         await self._channel.close()
         await self._bulk.close()
+        if self._warming is not None:
+            await asyncio.wait({self._warming})  # its call has ended with the connection
 
 
 def _open(target: str, credentials: grpc.ChannelCredentials | None, options: list[tuple[str, int]]) -> grpc.aio.Channel:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from meshnode.auth.answers import CallFailed
+from meshnode.auth.channel import HEALTH
 from meshnode.auth.stream import SignedStream
 from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest, MeshError, PeerUnavailable
@@ -22,7 +23,6 @@ from meshnode.config import ReplicationSettings
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.peer.channels import ChannelFactory, Channels
-from meshnode.peer.liveness import HEALTH
 from meshnode.peer.whole_rounds import WholeRounds
 from meshnode.ports import (
     Membership,

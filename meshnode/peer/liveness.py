@@ -19,12 +19,12 @@ from contextlib import suppress
 from typing import Final, Protocol
 
 from meshnode.auth.answers import CallFailed
+from meshnode.auth.channel import HEALTH
 from meshnode.auth.stream import SignedStream
 from meshnode.base.ids import NodeId
 
 log = logging.getLogger("meshnode.peer")
 
-HEALTH: Final = "/grpc.health.v1.Health/Check"
 LOOKS_PER_LEASE: Final = 6
 """A lease is so many looks long."""
 LOOKS_OFFLINE: Final = 2

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
@@ -21,6 +22,7 @@ class FrozenLink:
         self.bytes_max = math.inf
         """What one connection may carry in one direction before it hangs, as behind a long queue."""
         self.is_full = asyncio.Event()
+        self.carried: Counter[asyncio.StreamReader] = Counter()
 
     def freeze(self) -> None:
         """Let nothing through any more, in either direction."""
@@ -40,10 +42,10 @@ class FrozenLink:
             self._pumps.add(pump)
 
     async def _pump(self, source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
-        carried = 0
         with suppress(ConnectionError):
             while data := await source.read(1 << 16):
-                if (carried := carried + len(data)) > self.bytes_max:
+                self.carried[source] += len(data)
+                if self.carried[source] > self.bytes_max:
                     self.is_full.set()
                     await asyncio.Future()
                 await self._is_open.wait()

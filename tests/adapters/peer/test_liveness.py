@@ -10,13 +10,12 @@ from dataclasses import dataclass
 import grpc
 import pytest
 
-from meshnode.auth.channel import BULK_BYTES_MIN, SignedChannel
+from meshnode.auth.channel import BULK_BYTES_MIN, BULK_WARM_MS, HEALTH, SignedChannel
 from meshnode.base.errors import PeerUnavailable
 from meshnode.base.ids import Generation, NodeId
 from meshnode.config import LimitSettings, ReplicationSettings
 from meshnode.core.nodes import Node, OnlineNode
 from meshnode.peer.grpc import GrpcPeers
-from meshnode.peer.liveness import HEALTH
 from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.ports import GitService, StageChunk, StageMessage, StageOpen
 from tests.adapters.peer.frozen_link import FrozenLink, frozen_link
@@ -106,17 +105,32 @@ CALLS: dict[str, Callable[[Way], Awaitable[object]]] = {
 }
 
 
+async def connect_both(way: Way) -> None:
+    async with asyncio.timeout(30):
+        await way.peers.ping(N2)
+        while way.dialled[0]._bulk.get_state() is not grpc.ChannelConnectivity.READY:
+            await way.peers.ping(N2)
+
+
+async def test_the_connection_for_streams_is_not_left_idle(way: Way) -> None:
+    await connect_both(way)
+    before, (channel,) = way.link.carried.copy(), way.dialled
+    await way.peers.ping(N2)
+    assert channel._warming is None
+    channel._warmed_ms -= BULK_WARM_MS
+    await way.peers.ping(N2)
+    await channel._warming
+    assert sum(size > 300 for size in (way.link.carried - before).values()) == 4, "a signed call and answer on each"
+
+
 @pytest.mark.parametrize("bulk", ["stream", "long request"])
 async def test_no_short_call_waits_behind_a_pack(way: Way, bulk: str) -> None:
     async def chunks() -> AsyncIterator[StageMessage]:
         while True:
             yield StageChunk(bytes(100_000))
 
-    async with asyncio.timeout(30):
-        await way.peers.ping(N2)
-        while way.dialled[0]._bulk.get_state() is not grpc.ChannelConnectivity.READY:
-            await way.peers.ping(N2)
-    way.link.bytes_max = 50_000
+    await connect_both(way)
+    way.link.bytes_max = max(way.link.carried.values()) + 50_000
     stuck = asyncio.create_task(
         way.peers.prepare(N2, OPENING, chunks())
         if bulk == "stream"
@@ -132,7 +146,7 @@ async def test_no_short_call_waits_behind_a_pack(way: Way, bulk: str) -> None:
 @pytest.mark.parametrize("is_connected", [True, False])
 async def test_every_call_to_a_silent_node_ends(way: Way, *, is_connected: bool) -> None:
     if is_connected:
-        await way.peers.ping(N2)
+        await connect_both(way)
     way.link.freeze()
     async with asyncio.timeout(60):  # each call has minutes by its own account
         ends = await asyncio.gather(*(call(way) for call in CALLS.values()), return_exceptions=True)
