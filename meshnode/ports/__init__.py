@@ -105,6 +105,7 @@ from meshnode.ports.operation_requests import (
 )
 from meshnode.ports.operations import FilePart, OperationResult, Operations, Outcome, Target
 from meshnode.ports.packs import (
+    JOINED_BYTES_MAX,
     MISSED_PACK_BYTES_MAX,
     OBJECTS_MISSING,
     OBJECTS_UNREACHED,
@@ -198,6 +199,7 @@ from meshnode.ports.workshops import (
 )
 
 __all__ = [
+    "JOINED_BYTES_MAX",
     "MISSED_PACK_BYTES_MAX",
     "NOTHING_AHEAD",
     "OBJECTS_MISSING",

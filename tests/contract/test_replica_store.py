@@ -38,7 +38,7 @@ from meshnode.git.replica.stores import (
     REPLACE_STEPS,
     Stores,
 )
-from meshnode.ports import PackReceive, ReplicaState, WholePack
+from meshnode.ports import JOINED_BYTES_MAX, PackReceive, ReplicaState, WholePack
 from tests.contract.replica_fixtures import (
     FORK,
     KEY,
@@ -779,8 +779,9 @@ async def test_a_pack_beyond_the_limit_is_refused(disk: Disk) -> None:
     with pytest.raises(Overloaded, match="too large"):
         await ingest(stores, round_, pack)
     receive = await stores.packs.open_receive(KEY, round_.round_id, "sha1")
+    await receive.write(pack)  # it may be those of many pushes
     with pytest.raises(Overloaded, match="too large"):
-        await receive.write(pack)
+        await receive.write(bytes(JOINED_BYTES_MAX))
     await receive.close()
 
 

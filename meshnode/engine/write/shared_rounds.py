@@ -44,7 +44,7 @@ SHARED_CHANGES_MAX: Final = 1_000
 WRITES_MAX: Final = 128
 """Most writes in one round; `core.round.SHARES_MAX` is what an id can number."""
 ROUND_BYTES_MAX: Final = 8 << 20
-"""Most bytes that one round brings."""
+"""Most bytes of objects that one round brings; below `ports.JOINED_BYTES_MAX`."""
 TURNS: Final = 25
 GATHER_MS_MAX: Final = 60
 """How long writes that have met wait for more (`base/crowds.py`): those that the last round answered are on their way back."""

@@ -23,6 +23,7 @@ from meshnode.git.memory.packs import (
 )
 from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
 from meshnode.ports import (
+    JOINED_BYTES_MAX,
     OBJECTS_MISSING,
     Built,
     CatchUp,
@@ -167,7 +168,7 @@ class MemoryPackStore:
             self._quarantines,
             (key, round_id),
             check_space=self._disk.check_space,
-            pack_bytes_max=self._pack_bytes_max,
+            pack_bytes_max=max(self._pack_bytes_max, JOINED_BYTES_MAX),
             object_format=object_format,
         )
 
@@ -195,7 +196,7 @@ class MemoryPackStore:
         del round_id, commits, names, near
         if catch_up is not None:
             await catch_up()
-        if key not in self._disk.replicas or not isinstance(data, bytes):
+        if key not in self._disk.replicas or not isinstance(data, bytes) or len(data) > self._pack_bytes_max:
             return None
         if not data:
             push = MemoryNamedTips(lambda: set(self._disk.replicas[key].refs.values()).issuperset(tips))
@@ -209,7 +210,8 @@ class MemoryPackStore:
         """Take a pack that brings all tips."""
         del object_format, commits
         pack = MemoryPack(data)
-        return MemorySmallPush(pack) if tips and pack.objects.issuperset(tips) else None
+        is_taken = len(data) <= self._pack_bytes_max and tips and pack.objects.issuperset(tips)
+        return MemorySmallPush(pack) if is_taken else None
 
     def release_small(self, key: ReplicaKey, round_id: RoundId) -> None:
         """Nothing: parents are the disk's to know here."""

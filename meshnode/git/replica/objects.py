@@ -32,7 +32,17 @@ from meshnode.git.replica.receive import GitReceive, check_whole
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.small_push import GitSmallPush, NamedTips, NoSurroundings, ReplicaSurroundings, held_of
 from meshnode.git.replica.small_room import FIRST_BYTES_MAX, SmallRoom
-from meshnode.ports import Built, CatchUp, Objects, PackIngest, PackReceive, Sender, SmallPush, WholePack
+from meshnode.ports import (
+    JOINED_BYTES_MAX,
+    Built,
+    CatchUp,
+    Objects,
+    PackIngest,
+    PackReceive,
+    Sender,
+    SmallPush,
+    WholePack,
+)
 
 ANCESTRY_MS: Final = 60_000
 """Looking whether a branch is moved forward; the write slot waits for it."""
@@ -96,15 +106,15 @@ class GitPackStore:
     async def open_receive(self, key: ReplicaKey, round_id: RoundId, object_format: str) -> PackReceive:
         """Start a quarantine of plain files. Raises Overloaded, Corrupt."""
         quarantine = await open_quarantine(self._replicas, key, round_id, object_format, is_repository_needed=False)
-        return GitReceive(quarantine, self._push.pack_bytes_max)
+        return GitReceive(quarantine, max(self._push.pack_bytes_max, JOINED_BYTES_MAX))
 
     async def take_whole(self, key: ReplicaKey, round_id: RoundId, object_format: str, pack: WholePack) -> None:
         """Keep a round's objects in memory. Raises Corrupt, Overloaded."""
         state = await self._replicas.load_state(key)
         if state is not None and state.object_format != object_format:
             raise Corrupt("replica has another object format", object_format=state.object_format, wanted=object_format)
-        if len(pack.data) > self._push.pack_bytes_max:
-            raise Overloaded("pack is too large", bytes_max=self._push.pack_bytes_max)
+        if len(pack.data) > JOINED_BYTES_MAX:
+            raise Overloaded("pack is too large", bytes_max=JOINED_BYTES_MAX)
         if pack is self._joined:
             self._joined = None
         else:
@@ -138,6 +148,8 @@ class GitPackStore:
             push = await GitSmallPush.read(
                 around, data, state.object_format, tips, commits, catch_up=catch_up, room=room, far=far
             )
+            if push is not None and push.size_bytes > self._push.pack_bytes_max:
+                push = None
         finally:
             if push is None:
                 self._room.release((key, round_id))
@@ -154,6 +166,8 @@ class GitPackStore:
         self, data: bytes, object_format: str, tips: Collection[ObjectId], *, commits: Collection[ObjectId] = ()
     ) -> SmallPush | None:
         """Take a new repository's pack in without git; None where git has to look at it. Raises InvalidRequest."""
+        if len(data) > self._push.pack_bytes_max:
+            return None
         push = await GitSmallPush.read(NoSurroundings(), data, object_format, tips, commits)
         return push if push is not None and push.stored_bytes <= FIRST_BYTES_MAX else None
 
