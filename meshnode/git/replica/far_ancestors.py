@@ -17,7 +17,7 @@ from meshnode.git.replica.replica_files import ReplicaFiles
 PROCESSES_MAX: Final = 4
 """Of a node: small writes hold no place of a pack, and are a thousand at once."""
 TIME_MS: Final = 3_000
-"""For a place and the walk together; git passes some 100,000 commits a second without a commit graph."""
+"""For a place and the walk together. After that the write has a round to itself."""
 
 
 class FarAncestors:
