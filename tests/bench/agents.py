@@ -33,6 +33,7 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=20, is_thin=True, is_varied=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=12, is_thin=True, is_lifelike=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=40, is_thin=True, is_wide=True, rounds=2, aim="told")
+    _compare(bench, writers=32, pushes=5, has_pictures=True, rounds=2, aim="told")
     _compare(bench, writers=32, pushes=10, references=1_000 if bench.is_quick else 100_000, rounds=2, aim="told")
     many = 1_000 if bench.is_quick else 30_000
     _compare(bench, writers=32, pushes=8, is_thin=True, is_varied=True, references=many, rounds=2, aim="told")
@@ -111,6 +112,7 @@ def _compare(
     is_varied: bool = False,
     is_lifelike: bool = False,
     is_wide: bool = False,
+    has_pictures: bool = False,
     rounds: int = 4,
 ) -> None:
     """Seconds a push, with all writers at work."""
@@ -123,6 +125,7 @@ def _compare(
     where += ", edits as deltas" * is_thin + ", references asked for, amends, branches made and deleted" * is_varied
     where += ", of shallow clones, a file of 200 KB among them" * is_lifelike
     where += ", beside 100 directories that nobody edits" * is_wide
+    where += ", each with a picture of 200 KB" * has_pictures
     where += f", among {references:,} references" if references else ""
     slugs = [
         f"agents/{writers}-{pushes}-{repositories}{'-roaming' * is_roaming}{'-lifelike' * is_lifelike}/{number}"
@@ -141,6 +144,7 @@ def _compare(
             is_varied=is_varied,
             is_lifelike=is_lifelike,
             is_wide=is_wide,
+            has_pictures=has_pictures,
         )
         for way in ports
     }

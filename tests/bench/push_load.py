@@ -18,6 +18,7 @@ from tests.e2e.raw import ZERO, pkt
 
 FILE_BYTES: Final = 2_000
 LOG_BYTES: Final = 200_000
+PICTURE_BYTES: Final = 200_000
 LINE_BYTES: Final = 60
 DIRECTORIES: Final = 10
 FILES: Final = 10
@@ -48,6 +49,7 @@ class _Writer:
     """Where the history of its clone ends; such a one edits the log too."""
     still: dict[str, GitObject] = field(default_factory=dict)
     """Directories that it never edits."""
+    has_pictures: bool = False
     requests: list[bytes] = field(default_factory=list)
     _parent: tuple[str, _Files] | None = None
     """The commit before the tip, and its files."""
@@ -75,10 +77,12 @@ class _Writer:
             inside[name] = _edited(inside[name], self.chance) if self.is_thin else make_text(self.chance)
         if self.shallow:
             self.files["d0"]["log"] = _edited(self.files["d0"]["log"], self.chance)
+        if self.has_pictures:
+            self.files["d0"]["picture"] = make_file(self.chance.randbytes(PICTURE_BYTES))
         after = self._objects()
         commit = make_commit(parent, f"{self.branch} {self.chance.random()}", after[""])
         changed = [
-            Delta(before[path], one) if self.is_thin else one for path, one in after.items() if one != before[path]
+            Delta(before[path], one) if self.is_thin else one for path, one in after.items() if one != before.get(path)
         ]
         self.requests.append(
             _request(self.path, self.branch, self.tip, commit.oid, [*changed, commit], shallow=self.shallow)
@@ -105,6 +109,7 @@ class PushLoad:
         is_varied: bool = False,
         is_lifelike: bool = False,
         is_wide: bool = False,
+        has_pictures: bool = False,
     ) -> None:
         """The writers are spread evenly over the repositories. Each keeps to one node, unless it `is_roaming`, as behind a proxy.
 
@@ -112,7 +117,9 @@ class PushLoad:
         `is_varied`: they ask for the references first, as stock git does, and now and then amend, or make or delete a branch.
         `is_lifelike`: their clones are shallow, each commit edits a long file too, and a name beside it begins with ".git".
         `is_wide`: most of the repository is directories that nobody edits, as in a real project.
+        `has_pictures`: each commit brings a file that does not deflate; not with `is_thin`.
         """
+        self._has_pictures = has_pictures
         self._is_wide = is_wide
         self._is_lifelike = is_lifelike
         self._is_varied = is_varied
@@ -155,7 +162,7 @@ class PushLoad:
         for number in range(self._count):
             slug = self._slugs[number % len(self._slugs)]
             own = {directory: dict(inside) for directory, inside in files.items()}
-            manners = (self._is_thin, self._is_varied, root.oid * self._is_lifelike, still)
+            manners = (self._is_thin, self._is_varied, root.oid * self._is_lifelike, still, self._has_pictures)
             self._writers.append(_Writer(slug, f"refs/heads/w{number}", Random(number), own, root.oid, *manners))
 
     def prepare(self, pushes: int) -> None:
