@@ -338,6 +338,7 @@ class NodeEngine:
             peers=self.peers,
             participant=self.participant,
             settings=replication,
+            driven=self.replicas.driven,
             on_unreachable=self.membership.suspect,
             on_led=self._on_led,
         )

@@ -34,11 +34,11 @@ NAME = "demo/one"
 Story = Callable[[MemoryCluster], Awaitable[None]]
 
 
-def play(story: Story, *, count: int = 3) -> None:
+def play(story: Story, *, count: int = 3, factor: int = 3) -> None:
     """Run a story on a fresh cluster in virtual time."""
 
     async def run() -> None:
-        cluster = MemoryCluster([f"n{number}" for number in range(1, count + 1)])
+        cluster = MemoryCluster([f"n{number}" for number in range(1, count + 1)], factor=factor)
         await cluster.start()
         try:
             await story(cluster)

@@ -14,11 +14,11 @@ from tests.sim.test_grace import Late
 def test_a_create_that_was_given_up_is_no_deleted_repository_and_may_be_repeated() -> None:
     async def story(cluster: MemoryCluster) -> None:
         quick = dict(cluster.replications)
-        for node in (NodeId("n2"), NodeId("n3")):
+        for node in (NodeId("n3"), NodeId("n4"), NodeId("n5")):
             cluster.replications[node] = Late(quick[node], 2 * SETTINGS.prepared_age_ms)  # type: ignore[assignment]
         with pytest.raises(Fenced, match="nothing was written"):
             await cluster.create("n1", NAME)
         cluster.replications.update(quick)
         assert (await cluster.create("n1", NAME)).generation == 1
 
-    play(story)
+    play(story, count=5, factor=5)

@@ -61,12 +61,25 @@ def test_who_votes_last_has_as_long_as_the_others_took(
 @pytest.mark.parametrize("second_ms", [1_000, 1_500, 1_800])
 def test_nobody_is_waited_for_until_those_who_voted_give_the_round_up(second_ms: int) -> None:
     async def story(cluster: MemoryCluster) -> None:
-        for node, late_ms in ((NodeId("n2"), second_ms), (NodeId("n3"), 60_000)):
+        for node, late_ms in ((NodeId("n3"), second_ms), (NodeId("n4"), 60_000), (NodeId("n5"), 60_000)):
             cluster.replications[node] = Late(cluster.replications[node], late_ms)  # type: ignore[assignment]
         began_ms = cluster.clock.monotonic_ms()
         created = await cluster.create("n1", NAME)
-        assert created.record.inconsistent == {"n3"}
+        assert created.record.inconsistent == {"n4", "n5"}
         assert cluster.clock.monotonic_ms() - began_ms < SETTINGS.prepared_age_ms
+
+    play(story, count=5, factor=5)
+
+
+def test_votes_have_all_of_their_time_though_that_of_the_leader_grows_old_meanwhile() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        late_ms = SETTINGS.prepare_ms - 1_000
+        for node, more_ms in ((NodeId("n2"), 0), (NodeId("n3"), 800)):
+            cluster.replications[node] = Late(cluster.replications[node], late_ms + more_ms)
+        record = (await cluster.set_ref("n1", NAME, A)).record
+        assert (record.fence, record.inconsistent) == (0, set())
+        assert not cluster.engine("n1").replicas.driven
 
     play(story)
 

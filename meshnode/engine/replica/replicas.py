@@ -110,6 +110,8 @@ class Replicas:
         self._on_repair = on_repair
         self.on_doubt = on_doubt
         self._open_since_ms: dict[ReplicaKey, dict[RoundId, int]] = {}
+        self.driven: Final[set[RoundId]] = set()
+        """Rounds that this node is leading to their end: however old, their coordinator is not gone."""
         self.settling = Settling(
             own=site.own,
             supervisor=site.supervisor,
@@ -352,7 +354,7 @@ class Replicas:
             now = self._clock.monotonic_ms()
             for key, ages in list(self._open_since_ms.items()):
                 old = [round_id for round_id, since in ages.items() if now - since >= self._settings.prepared_age_ms]
-                if not old:
+                if not (old := [round_id for round_id in old if round_id not in self.driven]):
                     continue
                 try:
                     ages.update(dict.fromkeys(old, now))

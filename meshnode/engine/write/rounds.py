@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final, assert_never
 
 from meshnode.base.errors import CatalogUnavailable, Forbidden, InvalidRequest, MeshError, NotFound, Unauthenticated
-from meshnode.base.ids import NodeId, RepositoryId
+from meshnode.base.ids import NodeId, RepositoryId, RoundId
 from meshnode.base.moving_median import MovingMedian
 from meshnode.base.structs import struct
 from meshnode.config import ReplicationSettings
@@ -64,6 +64,8 @@ class RoundDriver:
     peers: Peers
     participant: Participant
     settings: ReplicationSettings
+    driven: set[RoundId]
+    """Has each round while it runs (`Replicas.driven`)."""
     on_unreachable: Callable[[NodeId], None]
     on_led: Callable[[RepositoryId], None] = lambda _: None
     """Told of each repository that a write of begins here."""
@@ -75,7 +77,11 @@ class RoundDriver:
         started_ms = self.site.clock.monotonic_ms()
         self.on_led(round_.repository)
         run = _Run(self, round_, at, shipment, names)
-        finish = await run.drive()
+        self.driven.add(round_.round_id)
+        try:
+            finish = await run.drive()
+        finally:
+            self.driven.discard(round_.round_id)
         elapsed_ms = self.site.clock.monotonic_ms() - started_ms
         kind, outcome = round_.kind.value, finish.outcome.value
         _LOG.info(
@@ -110,6 +116,8 @@ class _Run:
         self._timers: list[asyncio.TimerHandle] = []
         self._voting: asyncio.Task[Vote] | None = None
         self._begun_ms = driver.site.clock.monotonic_ms()
+        self._first_answer_ms: int | None = None
+        """When the first of the other nodes has answered."""
         self._machine = WriteRound(
             round=round_,
             own=driver.site.own,
@@ -121,7 +129,7 @@ class _Run:
     async def drive(self) -> Finish:
         driver = self._driver
         prepare_ms = driver.settings.prepare_ms + self._round.extra_ms
-        self._shipment.deliver_votes_to(self._events.put_nowait)
+        self._shipment.deliver_votes_to(self._take_vote)
         self._voting = driver.participant.begin_vote(self._round)
         self._voting.add_done_callback(self._take_own_vote)
         try:
@@ -137,6 +145,11 @@ class _Run:
                 timer.cancel()
             if not self._voting.done():
                 await asyncio.wait({self._voting})
+
+    def _take_vote(self, vote: rules.VoteGranted | rules.VoteMissing) -> None:
+        if self._first_answer_ms is None:
+            self._first_answer_ms = self._driver.site.clock.monotonic_ms()
+        self._events.put_nowait(vote)
 
     def _take_own_vote(self, voting: asyncio.Task[Vote]) -> None:
         own = self._driver.site.own
@@ -180,15 +193,17 @@ class _Run:
         now, where that is longer than the grace.
 
         Where all nodes are busy, the last one is no slower than the others were, and to exclude it and take it back costs all
-        of them more than to wait. But whoever has voted looks up the round at `prepared_age_ms` and fences it off where it is not
-        published: of the time until then the wait takes no more than half.
+        of them more than to wait. But another node that has voted looks up the round `prepared_age_ms` later and fences it off where it is
+        not published: of the time until then the wait takes no more than half.
         """
         settings = self._driver.settings
-        quorum_ms = self._driver.site.clock.monotonic_ms() - self._begun_ms
+        now_ms = self._driver.site.clock.monotonic_ms()
+        quorum_ms = now_ms - self._begun_ms
+        aged_ms = 0 if self._first_answer_ms is None else now_ms - self._first_answer_ms
         usual = self._driver.usual_quorum
         usual.note(quorum_ms)
         bound_ms = max(GRACES_MAX * settings.grace_ms, round(QUORUMS_MAX * usual.ms))
-        longest_ms = min(bound_ms, (settings.prepared_age_ms - quorum_ms) // 2)
+        longest_ms = min(bound_ms, (settings.prepared_age_ms - aged_ms) // 2)
         busy_ms = max(quorum_ms, round(STALL_QUORUMS * usual.ms))
         return max(settings.grace_ms, min(busy_ms, longest_ms)) + self._round.extra_ms
 
