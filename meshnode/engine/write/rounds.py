@@ -128,7 +128,7 @@ class _Run:
 
     async def drive(self) -> Finish:
         driver = self._driver
-        prepare_ms = driver.settings.prepare_ms + self._round.extra_ms
+        prepare_ms = driver.settings.prepare_ms + self._round.extra_ms + self._shipment.lag_ms
         self._shipment.deliver_votes_to(self._take_vote)
         self._voting = driver.participant.begin_vote(self._round)
         self._voting.add_done_callback(self._take_own_vote)

@@ -50,6 +50,10 @@ READ_REPLICA_STALL_MS: Final = 50
 """The same for a read replica, once a push: what it could not take it fetches later."""
 ARRIVAL_STALL_MS: Final = 10_000
 """How long a round waits for any queue to grow shorter before it begins regardless."""
+LAG_MESSAGES: Final = 3
+"""The round waits for the message before it, then for its own turn on the connection, then in the buffers."""
+LAG_MS_MAX: Final = 20_000
+"""Writes of the repository wait that long at most for it (`limits.queue_wait_ms`), beside the time for votes."""
 
 STREAM: Final = "round-stream"
 LATE_STREAM: Final = "read-replica-stream"
@@ -97,6 +101,7 @@ class Shipment:
         self._pack: WholePack | None = None
         self._taken = asyncio.Event()
         """Set when a queue has grown shorter."""
+        self._slowest_ms = 0
 
     @property
     def round_id(self) -> RoundId:
@@ -107,6 +112,11 @@ class Shipment:
     def nodes(self) -> frozenset[NodeId]:
         """Every node the round is sent to, this one not included."""
         return frozenset(self._nodes)
+
+    @property
+    def lag_ms(self) -> int:
+        """How long the round itself may stand behind what other streams have put on the connection, to judge by its objects."""
+        return min(LAG_MESSAGES * self._slowest_ms, LAG_MS_MAX)
 
     async def __aenter__(self) -> Self:
         return self
@@ -263,11 +273,14 @@ class Shipment:
                 self._queues[node].get_nowait()
 
     async def _messages(self, node: NodeId) -> AsyncIterator[StageMessage]:
-        queue = self._queues[node]
+        queue, now_s = self._queues[node], asyncio.get_running_loop().time
         while True:
             message = await queue.get()
             self._taken.set()
+            taken_s = now_s()
             yield message
+            if node in self._believed:
+                self._slowest_ms = max(self._slowest_ms, round((now_s() - taken_s) * 1_000))
             if isinstance(message, StagePrepare):
                 return
 
