@@ -95,6 +95,7 @@ from meshnode.engine.write.api_writes import ApiWrites
 from meshnode.engine.write.expiry import Expiry
 from meshnode.engine.write.git_transport import GitTransport
 from meshnode.engine.write.imports import ApiImports
+from meshnode.engine.write.links import Links
 from meshnode.engine.write.lone_writers import LoneWriters
 from meshnode.engine.write.mirrors import Mirrors
 from meshnode.engine.write.rounds import RoundDriver
@@ -351,6 +352,7 @@ class NodeEngine:
             driver=self.driver,
             slots=KeyedLocks(limits),
             turns=WriteTurns(limits),
+            links=Links(limits, replication),
         )
         self.shared = SharedRounds(self.writer, limits)
         self.mover = self._make_mover(replication, rebalance)

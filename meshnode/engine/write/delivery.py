@@ -14,14 +14,16 @@ ends by itself and must not be.
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Fenced, InvalidRequest, QuorumLost
 from meshnode.base.ids import Generation, ObjectId, RefName, RepositoryName, RoundId
+from meshnode.base.waits import patience_s
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit
@@ -167,7 +169,7 @@ class Delivery:
         counted = None if pack is None else self._counted(pack)
         attempt = partial(self._try, make_draft=make_draft, make_request=make_request)
         try:
-            async with line, own_faults_first(writer.replicas, key):
+            async with line, self._room_for(whole, make_request), own_faults_first(writer.replicas, key):
                 return await self._persist(
                     whole or counted, partial(attempt, edits=edits, shallow=shallow, leave_out=leave_out)
                 )
@@ -232,6 +234,22 @@ class Delivery:
         finally:
             packs.release_small(key, self.round_id)
             writer.peers.end_write(key.repository)
+
+    @asynccontextmanager
+    async def _room_for(
+        self, first: WholePack | None, make_request: Callable[[], Awaitable[Request]]
+    ) -> AsyncIterator[None]:
+        """Hold room on the link for the pack that travels with a repository's first round, if there is one. Raises Overloaded."""
+        if first is None:
+            yield
+            return
+        replicas = self._writer.membership.partition(self.key.home).replicas
+        with self._writer.links.passage(replicas, len(first.data)) as passage:
+            if not passage.take():
+                await passage.wait((await make_request()).actor, patience_s(math.inf))
+            passage.begin(len(first.data))
+            yield
+            passage.note_arrived()
 
     async def _read_small(
         self, data: bytes | Built, edits: Sequence[RefEdit], names: Sequence[RefName], near: Sequence[ObjectId]

@@ -1,7 +1,8 @@
 """Small writes to one repository that wait together share a round: one vote, one fsync, one publish for all of them.
 
     write -> its objects are in memory, checked -> waits for the repository's write slot
-    slot  -> record and references, once -> each that waits is drafted by itself -> one pack, one round -> each has its answer
+    slot  -> room on the link (`links.py`) -> record and references, once -> each that waits is drafted by itself
+          -> one pack, one round -> each has its answer
 
 What stays as if each had a round to itself: what it may change, its request key, who asked, its answer. A reference, or names
 that exclude each other, occur once a round; the second write waits for the next one and sees what the first one did. What
@@ -12,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -22,12 +24,14 @@ from meshnode.base.company import CompanyWait
 from meshnode.base.crowds import Crowds
 from meshnode.base.errors import Fenced, MeshError, Overloaded, RepositoryNotFound
 from meshnode.base.ids import HEAD, RefName
+from meshnode.base.waits import patience_s
 from meshnode.config import LimitSettings
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.round import ReplicaKey, Round, Share, shared_round_id
 from meshnode.core.write import Finish, Outcome
 from meshnode.engine.ground.records import RecordAt
 from meshnode.engine.ground.slots import RETRY_AFTER_MS
+from meshnode.engine.write.links import Passage, link_is_full
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.engine.write.rounds import NameChange
 from meshnode.engine.write.writer import ATTEMPTS_MAX, Draft, Request, Writer
@@ -74,6 +78,8 @@ class SmallWrite:
     answer: asyncio.Future[WriteResult | None] = field(
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
+    begin_by_s: float = math.inf
+    """When it is refused if it still waits for room on the link, by the loop's clock."""
     rounds: int = 0
     """How many rounds it was in that came to nothing."""
 
@@ -94,6 +100,7 @@ class SharedRounds:
 
     def __init__(self, writer: Writer, limits: LimitSettings) -> None:
         self._writer = writer
+        self._limits = limits
         self._waiting: dict[ReplicaKey, list[SmallWrite]] = {}
         """Writes that wait for their round, for each repository that somebody is at work on."""
         self._crowds: Crowds[ReplicaKey] = Crowds(
@@ -102,6 +109,8 @@ class SharedRounds:
         self.at_git: Final = PackAdmission(limits)
         """Places for small packs that git has to look at: they came in without one."""
         self._medium_bytes = 0
+        self._held_back: dict[ReplicaKey, list[asyncio.TimerHandle]] = {}
+        """What ends the writes of a repository that waits for room on the link."""
 
     @property
     def is_allowed(self) -> bool:
@@ -136,7 +145,10 @@ class SharedRounds:
             self._writer.site.supervisor.spawn("shared-rounds", self._run(key, waiting))
         if len(waiting) >= WAITING_MAX:
             raise Overloaded("too many writes wait for this repository", retry_after_ms=RETRY_AFTER_MS)
+        write.begin_by_s = asyncio.get_running_loop().time() + patience_s(self._limits.queue_wait_ms / 1_000)
         waiting.append(write)
+        if key in self._held_back:
+            self._held_back[key].append(_refuse_when_late(write))
         try:
             return await self._crowds.join(key, write.answer)
         finally:
@@ -162,19 +174,40 @@ class SharedRounds:
 
     async def _share(self, key: ReplicaKey, waiting: list[SmallWrite]) -> None:
         """One round of those that wait; whoever has to wait for the next one stays in `waiting`."""
+        at = await self._writer.records.read(key)
+        if not waiting:
+            return
+        size_bytes = min(sum([write.pack.stored_bytes for write in waiting]), ROUND_BYTES_MAX)
+        with self._writer.links.passage(at.partition.replicas, size_bytes) as passage:
+            if not passage.take():
+                await self._wait_for(key, passage, waiting)
+                at = await self._writer.records.read(key)
+            await self._lead(key, at, waiting, passage)
+
+    async def _wait_for(self, key: ReplicaKey, passage: Passage, waiting: Sequence[SmallWrite]) -> None:
+        """Wait for room. A write whose caller would not see the end of its round is refused meanwhile. Raises Overloaded."""
+        self._held_back[key] = [_refuse_when_late(write) for write in waiting]
+        try:
+            await passage.wait(waiting[0].request.actor)
+        finally:
+            for timer in self._held_back.pop(key):
+                timer.cancel()
+
+    async def _lead(self, key: ReplicaKey, at: RecordAt, waiting: list[SmallWrite], passage: Passage) -> None:
         writer = self._writer
-        at = await writer.records.read(key)
         if at.record is not None:
             await writer.check_applied(key, at)
         if at.record is None or not at.record.is_live:
             raise RepositoryNotFound("the repository is deleted", repository=key.repository)
-        drafted = await _draft(waiting, at, await writer.replicas.disk.reader.references(key))
+        snapshot = await writer.replicas.disk.reader.references(key)
+        drafted = await _draft(waiting, at, snapshot, min(passage.bytes_max, ROUND_BYTES_MAX))
         if not drafted:
             return
         writes = [write for write, _ in drafted]
         try:
             round_ = self._make_round(key, at, drafted)
             self._note(writes)
+            passage.begin(sum([write.pack.stored_bytes for write in writes]))
             finish = await self._send(round_, at, writes)
         except BaseException as error:
             _refuse(writes, error)
@@ -182,6 +215,7 @@ class SharedRounds:
                 raise
             return
         if finish.outcome is Outcome.PUBLISHED:
+            passage.note_arrived()
             writer.replicas.disk.packs.note_written(key, _packs_of(writes))
         for write, one in zip(writes, round_.writes(), strict=True):
             try:
@@ -232,7 +266,13 @@ def _packs_of(writes: Sequence[SmallWrite]) -> list[SmallPush]:
     return [write.pack for write in writes if write.pack.size_bytes]
 
 
-async def _draft(waiting: list[SmallWrite], at: RecordAt, snapshot: RefsSnapshot) -> Sequence[tuple[SmallWrite, Draft]]:
+def _refuse_when_late(write: SmallWrite) -> asyncio.TimerHandle:
+    return asyncio.get_running_loop().call_at(write.begin_by_s, write.refuse, link_is_full())
+
+
+async def _draft(
+    waiting: list[SmallWrite], at: RecordAt, snapshot: RefsSnapshot, bytes_max: int
+) -> Sequence[tuple[SmallWrite, Draft]]:
     """Take out of `waiting` what goes into the next round, and what turns out to need none.
 
     What is refused makes room: a reference that many want to move goes to the first one that may.
@@ -240,7 +280,7 @@ async def _draft(waiting: list[SmallWrite], at: RecordAt, snapshot: RefsSnapshot
     together: list[tuple[SmallWrite, Draft]] = []
     alone: list[tuple[SmallWrite, Draft]] = []
     names = _Names()
-    while chosen := _choose(waiting, names, [write for write, _ in (*together, *alone)]):
+    while chosen := _choose(waiting, names, [write for write, _ in (*together, *alone)], bytes_max):
         for write in chosen:
             waiting.remove(write)
         drafting = [_draft_one(write, at, snapshot) for write in chosen]
@@ -308,8 +348,13 @@ def _parents(name: str) -> list[str]:
     return ["/".join(parts[:length]) for length in range(1, len(parts))]
 
 
-def _choose(waiting: Sequence[SmallWrite], names: _Names, before: Sequence[SmallWrite]) -> list[SmallWrite]:
-    """Who goes into the round beside those `before`: by turns of those who ask, so that nobody's flood keeps others waiting."""
+def _choose(
+    waiting: Sequence[SmallWrite], names: _Names, before: Sequence[SmallWrite], bytes_max: int
+) -> list[SmallWrite]:
+    """Who goes into the round beside those `before`: by turns of those who ask, so that nobody's flood keeps others waiting.
+
+    The first one goes whatever it brings.
+    """
     by_actor: dict[str, list[SmallWrite]] = {}
     for write in waiting:
         if not write.answer.done():
@@ -320,7 +365,7 @@ def _choose(waiting: Sequence[SmallWrite], names: _Names, before: Sequence[Small
     for write in chain.from_iterable(zip_longest(*by_actor.values())):
         if write is None:
             continue
-        if len(chosen) == room or size_bytes + write.pack.stored_bytes > ROUND_BYTES_MAX:
+        if len(chosen) == room or (size_bytes + write.pack.stored_bytes > bytes_max and (chosen or before)):
             break
         if names.take(write.names):
             chosen.append(write)

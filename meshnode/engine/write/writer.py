@@ -40,6 +40,7 @@ from meshnode.engine.ground.records import RecordAt, Records
 from meshnode.engine.ground.site import Site
 from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.replica.replicas import Replicas
+from meshnode.engine.write.links import Links
 from meshnode.engine.write.rounds import NameChange, RoundDriver
 from meshnode.engine.write.shipping import Shipment
 from meshnode.engine.write.stalls import unless_stalled
@@ -98,6 +99,7 @@ class Writer:
     driver: RoundDriver
     slots: KeyedLocks
     turns: WriteTurns
+    links: Links
 
     def new_round_id(self) -> RoundId:
         """A round id nobody has used."""
