@@ -19,6 +19,7 @@ from meshnode.core.keys import RECORDS
 from meshnode.core.round import ReplicaKey, carrier_of
 from meshnode.engine.ground.activity import BUSY_WRITES
 from meshnode.engine.replica.write_log import Selection
+from meshnode.engine.write import links
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.engine.write.shared_rounds import MEDIUM_BYTES_MAX, ROUND_BYTES_MAX, NeedsGit, SharedRounds, SmallWrite
@@ -56,6 +57,8 @@ async def begin(cluster: MemoryCluster) -> int:
 
 
 def test_a_round_is_as_large_as_what_it_stores_however_short_the_deltas_were(monkeypatch) -> None:
+    monkeypatch.setattr(links, "ROOM_BYTES_MIN", links.ROOM_BYTES_MAX)
+
     async def story(cluster: MemoryCluster) -> None:
         before = await begin(cluster)
         monkeypatch.setattr(MemorySmallPush, "stored_bytes", ROUND_BYTES_MAX // 2)

@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from meshnode.base.waits import caller_waits
+from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.engine.write.links import IDLE_MS
 from meshnode.engine.write.shipping import STREAM
 from meshnode.peer.memory import MemoryPeers
@@ -212,5 +213,20 @@ def test_a_write_that_has_waited_for_room_builds_on_what_another_leader_wrote_me
         await cluster.clock.sleep(100)
         await cluster.set_ref("n2", NAMES[-1], A, ref=branch(2))
         assert all("ok refs/" in report for report in await others)
+
+    play(story)
+
+
+def test_a_slow_catalog_is_not_taken_for_a_thin_link() -> None:
+    async def slowly(call: CatalogCall) -> None:
+        if call.operation == "transact" and call.moment is Moment.BEFORE:
+            await asyncio.sleep(1)
+
+    async def story(cluster: MemoryCluster) -> None:
+        await fill(cluster)
+        cluster.engine("n1").world.catalog.hook = slowly
+        began_ms = cluster.clock.monotonic_ms()
+        assert all("ok refs/" in report for report in await flood(cluster))
+        assert cluster.clock.monotonic_ms() - began_ms < 3_100
 
     play(story)

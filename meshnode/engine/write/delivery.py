@@ -32,6 +32,7 @@ from meshnode.engine.ground.records import RecordAt
 from meshnode.engine.replica.own_faults import check_files, own_faults_first
 from meshnode.engine.write.broken_tips import find_reasons
 from meshnode.engine.write.edits import new_tips
+from meshnode.engine.write.links import Passage
 from meshnode.engine.write.ref_policy import check_input_size
 from meshnode.engine.write.shared_rounds import (
     MEDIUM_BYTES_MAX,
@@ -114,6 +115,7 @@ class Delivery:
         """What took in the pack that came, once that was checked."""
         self._kept: KeptPack | None = None
         """The pack that came, until the delivery ends."""
+        self._passage: Passage | None = None
 
     @classmethod
     def to(cls, writer: Writer, record: Record) -> Delivery:
@@ -247,9 +249,8 @@ class Delivery:
         with self._writer.links.passage(replicas, len(first.data)) as passage:
             if not passage.take():
                 await passage.wait((await make_request()).actor, patience_s(math.inf))
-            passage.begin(len(first.data))
+            self._passage = passage
             yield
-            passage.note_arrived()
 
     async def _read_small(
         self, data: bytes | Built, edits: Sequence[RefEdit], names: Sequence[RefName], near: Sequence[ObjectId]
@@ -352,7 +353,8 @@ class Delivery:
         """Take the pack in and check what it brings; whether there was one."""
         disk = self._writer.replicas.disk
         if isinstance(pack, WholePack):
-            await shipment.bring(pack)
+            assert self._passage is not None
+            await shipment.bring(pack, self._passage)
             await disk.packs.take_whole(self.key, shipment.round_id, self._object_format, pack)
             return True
         oids, commits = await in_background(len(edits), new_tips, edits)

@@ -211,6 +211,7 @@ class _Run:
 
     async def _publish(self, record: Record) -> None:
         at = self._at
+        self._shipment.note_voted()
         begun_ms = self._driver.site.clock.monotonic_ms()
         self._driver.site.meter.time_round("votes", (begun_ms - self._begun_ms) / 1000)
         key = record_key(self._round.repository)

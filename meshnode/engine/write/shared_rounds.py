@@ -207,15 +207,13 @@ class SharedRounds:
         try:
             round_ = self._make_round(key, at, drafted)
             self._note(writes)
-            passage.begin(sum([write.pack.stored_bytes for write in writes]))
-            finish = await self._send(round_, at, writes)
+            finish = await self._send(round_, at, writes, passage)
         except BaseException as error:
             _refuse(writes, error)
             if not isinstance(error, MeshError):
                 raise
             return
         if finish.outcome is Outcome.PUBLISHED:
-            passage.note_arrived()
             writer.replicas.disk.packs.note_written(key, _packs_of(writes))
         for write, one in zip(writes, round_.writes(), strict=True):
             try:
@@ -246,7 +244,7 @@ class SharedRounds:
             write.on_deciding()
             site.meter.time_round("waited", (site.clock.monotonic_ms() - write.since_ms) / 1000)
 
-    async def _send(self, round_: Round, at: RecordAt, writes: Sequence[SmallWrite]) -> Finish:
+    async def _send(self, round_: Round, at: RecordAt, writes: Sequence[SmallWrite], passage: Passage) -> Finish:
         """Bring what the writes bring to every replica, this node's first, and drive the round to its end."""
         writer, key = self._writer, round_.key
         async with writer.shipment(key, round_.round_id, round_.object_format, at.record) as shipment:
@@ -254,7 +252,7 @@ class SharedRounds:
                 whole = writer.replicas.disk.packs.join(packs, round_.object_format)
                 try:
                     await writer.replicas.disk.packs.take_whole(key, round_.round_id, round_.object_format, whole)
-                    await shipment.bring(whole)
+                    await shipment.bring(whole, passage)
                 except BaseException:  # later not: this node may have voted, and the round be published
                     await writer.replicas.clean_up(writer.replicas.disk.store.discard(key, round_.round_id))
                     raise

@@ -22,6 +22,7 @@ from meshnode.core.quorum import can_reach_quorum
 from meshnode.core.round import Round
 from meshnode.core.write import VoteGranted, VoteMissing
 from meshnode.engine.ground.supervisor import Supervisor
+from meshnode.engine.write.links import Passage
 from meshnode.ports import (
     PackIngest,
     Peers,
@@ -102,6 +103,7 @@ class Shipment:
         self._taken = asyncio.Event()
         """Set when a queue has grown shorter."""
         self._slowest_ms = 0
+        self._passage: Passage | None = None
 
     @property
     def round_id(self) -> RoundId:
@@ -191,8 +193,10 @@ class Shipment:
         async with asyncio.timeout(time_s):
             await self._taken.wait()
 
-    async def bring(self, pack: WholePack) -> None:
+    async def bring(self, pack: WholePack, passage: Passage) -> None:
         """Have the round take all of its objects with it, or send them ahead where they are many. Nothing was offered before."""
+        self._passage = passage
+        passage.begin(len(pack.data))
         if len(pack.data) <= AHEAD_BYTES_MIN:
             self._pack = pack
             return
@@ -214,6 +218,11 @@ class Shipment:
                 self._finishing.append(self._supervisor.spawn(f"{STREAM}-end-{node}", waiting))
             elif node not in self._lost:
                 queue.put_nowait(message)
+
+    def note_voted(self) -> None:
+        """Say that the round has its quorum, and no further vote is waited for."""
+        if self._passage is not None:
+            self._passage.note_voted()
 
     async def ship_index(self, ingest: PackIngest, fix: StageFix) -> None:
         """Queue how the pack is completed, and its index."""
