@@ -163,13 +163,16 @@ class WatchedChannel:
         return self._unary > 0 or any(not stream.is_over for stream in self._streams)
 
     async def _is_silent(self) -> bool:
-        """Whether a health call stays without any end, be it an error: a broken connection ends its calls by itself."""
+        """Whether a health call stays without any end, be it an error: a broken connection ends its calls by itself.
+
+        An answer to any other call does as well: on a full link the health call stands behind them.
+        """
         call = asyncio.create_task(self._ask(), name=f"liveness call {self._node}")
-        looks = 0
+        looks, answers = 0, self._answers
         try:
             while looks < (LOOKS_ONLINE if self._is_online() else LOOKS_OFFLINE):
                 done, _ = await asyncio.wait({call}, timeout=self._look_s())
-                if done or not self._has_calls():
+                if done or not self._has_calls() or self._answers != answers:
                     return False
                 looks += 1
             return True

@@ -16,10 +16,12 @@ from meshnode.base.ids import Generation, NodeId
 from meshnode.config import LimitSettings, ReplicationSettings
 from meshnode.core.nodes import Node, OnlineNode
 from meshnode.peer.grpc import GrpcPeers
+from meshnode.peer.liveness import WatchedChannel
 from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.ports import GitService, StageChunk, StageMessage, StageOpen
 from tests.adapters.peer.frozen_link import FrozenLink, frozen_link
 from tests.adapters.peer.test_remote_transport import REQUEST
+from tests.sim.virtual_time import run_virtual
 from tests.unit.rpc.fakes import FakeMembership, FakeReplication, FakeTransport, node_entry
 from tests.unit.rpc.harness import Site
 from tests.unit.wire.samples import KEY, N1, N2, ROUND_ID
@@ -160,6 +162,31 @@ async def test_a_call_waits_as_long_as_its_node_answers_others(way: Way) -> None
     assert not waiting.done()
     way.replication.gate.set()
     await waiting
+
+
+def test_a_node_is_not_silent_while_it_answers_the_calls_that_a_health_call_stands_behind() -> None:
+    class InLine:
+        def __init__(self) -> None:
+            self.line = asyncio.Lock()
+
+        async def unary(self, *_args, **_kwargs) -> bytes:
+            async with self.line:
+                await asyncio.sleep(2)
+            return b""
+
+        async def close(self) -> None:
+            pass
+
+    async def story() -> list[str]:
+        silent = []
+        channel = WatchedChannel(
+            InLine(), N2, lease_ms=lambda: 3_000, is_online=lambda: True, on_silent=lambda: silent.append(N2)
+        )
+        await asyncio.gather(*(channel.unary("method", b"", timeout_ms=60_000) for _ in range(10)))
+        await channel.close()
+        return silent
+
+    assert run_virtual(story()) == []
 
 
 @pytest.mark.parametrize("kind", ["unary", "pack"])
