@@ -227,6 +227,6 @@ def test_a_slow_catalog_is_not_taken_for_a_thin_link() -> None:
         cluster.engine("n1").world.catalog.hook = slowly
         began_ms = cluster.clock.monotonic_ms()
         assert all("ok refs/" in report for report in await flood(cluster))
-        assert cluster.clock.monotonic_ms() - began_ms < 3_100
+        assert cluster.clock.monotonic_ms() - began_ms < 1_100
 
     play(story)

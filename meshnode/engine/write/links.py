@@ -2,7 +2,7 @@
 
     round -> a few kilobytes?  yes: it goes
                                no:  room for it?  else it waits, undrafted, callers alternately
-    its end -> what arrived while it was on its way, by the time that took, says how much room there is
+    its votes end -> what arrived while it was on its way, by the time that took, says how much room there is
 
 Such bytes have to come within the time for votes. Sent all at once over a thin link, none of them would: the link stays full, and
 every round is refused. Advice only: no promise rests on it.
@@ -67,7 +67,7 @@ class _Link:
 
 
 class Passage:
-    """The room of one round, from `take` or `wait` to the end of its `with`."""
+    """The room of one round, from `take` or `wait` to the end of its votes, or of its `with`."""
 
     def __init__(self, link: _Link, size_bytes: int, *, aim_s: float, wait_s: float) -> None:
         self._link = link
@@ -78,8 +78,6 @@ class Passage:
         self._held_bytes = 0
         self._begun: tuple[float, int] | None = None
         """When the round was sent, and how much had arrived by then."""
-        self._voted: tuple[float, int] | None = None
-        """The same of the end of its votes."""
 
     def __enter__(self) -> Self:
         if not self._link.taken_bytes and self._now_s() - self._link.used_s > IDLE_MS / 1_000:
@@ -87,9 +85,7 @@ class Passage:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        if self._begun is not None:
-            self._learn(self._begun, self._voted or self._mark())
-        self._hold(0)
+        self._end()
 
     def take(self) -> bool:
         """Whether it can be had without a wait."""
@@ -126,26 +122,25 @@ class Passage:
         """Say that the round is sent, and what it brings."""
         self._hold(size_bytes)
         if self._held_bytes:
-            self._begun = self._mark()
+            self._begun = self._now_s(), self._link.arrived_bytes
 
     def note_voted(self) -> None:
-        """Say that a quorum has it, and the others have had their time.
+        """Say that a quorum has it, and the others have had their time. A publish that is slow says nothing of the link."""
+        self._link.arrived_bytes += self._held_bytes
+        self._end()
 
-        The publish is not timed: less on the link would not make a slow catalog quicker.
-        """
-        if self._voted is None:
-            self._link.arrived_bytes += self._held_bytes
-            self._voted = self._mark()
+    def _end(self) -> None:
+        begun, self._begun = self._begun, None
+        if begun is not None:
+            self._learn(*begun)
+        self._hold(0)
 
-    def _mark(self) -> tuple[float, int]:
-        return self._now_s(), self._link.arrived_bytes
-
-    def _learn(self, begun: tuple[float, int], ended: tuple[float, int]) -> None:
+    def _learn(self, begun_s: float, before_bytes: int) -> None:
         """A quick round only says that the link carries no less."""
         link = self._link
         link.used_s = self._now_s()
-        took_s = max(ended[0] - begun[0], 0.001)
-        carried_bytes = round((ended[1] - begun[1]) * self._aim_s / took_s)
+        took_s = max(link.used_s - begun_s, 0.001)
+        carried_bytes = round((link.arrived_bytes - before_bytes) * self._aim_s / took_s)
         least_bytes = link.room_bytes if took_s <= self._aim_s else ROOM_BYTES_MIN
         link.room_bytes = min(max(carried_bytes, least_bytes), ROOM_BYTES_MAX)
 

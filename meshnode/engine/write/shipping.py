@@ -54,7 +54,7 @@ ARRIVAL_STALL_MS: Final = 10_000
 LAG_MESSAGES: Final = 3
 """The round waits for the message before it, then for its own turn on the connection, then in the buffers."""
 LAG_MS_MAX: Final = 20_000
-"""Writes of the repository wait that long at most for it (`limits.queue_wait_ms`), beside the time for votes."""
+"""With the time for votes, that is how long other writes wait for the slot (`limits.queue_wait_ms`)."""
 
 STREAM: Final = "round-stream"
 LATE_STREAM: Final = "read-replica-stream"
