@@ -7,7 +7,15 @@ from dataclasses import replace
 
 import pytest
 
-from meshnode.base.errors import InvalidRequest, NotFound, QuorumLost, ReadOnly, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import (
+    InvalidRequest,
+    NotFound,
+    Overloaded,
+    QuorumLost,
+    ReadOnly,
+    ReplicaBehind,
+    RepositoryNotFound,
+)
 from meshnode.base.ids import NodeId, PartitionId, RepositoryName
 from meshnode.catalog.memory import CatalogCall
 from meshnode.core import keys
@@ -24,11 +32,11 @@ NAME = "demo/one"
 N4, N5 = NodeId("n4"), NodeId("n5")
 
 
-def play(story: Story, *, count: int = 5) -> None:
+def play(story: Story, *, count: int = 5, rebalance=MOVES) -> None:
     """Run a story on a cluster whose partitions are all on n1 to n3, with one repository."""
 
     async def run() -> None:
-        cluster = MemoryCluster([f"n{number}" for number in range(1, count + 1)])
+        cluster = MemoryCluster([f"n{number}" for number in range(1, count + 1)], rebalance=rebalance)
         await cluster.start()
         try:
             await cluster.create("n1", NAME)
@@ -329,3 +337,33 @@ def test_a_node_that_came_and_went_unseen_does_not_keep_the_planner_from_looking
         assert (await placed(cluster)).read_replicas == (N4,)
 
     play(story, count=4)
+
+
+@pytest.mark.parametrize("failures", [0, 1])
+def test_what_was_deleted_while_a_node_was_out_of_the_partition_goes_when_it_is_back(monkeypatch, failures) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.set_ref("n1", NAME, oid(1))
+        before = await want(cluster, None, "n4")
+        await until_has(cluster, "n4", oid(1))
+        key = (await cluster.record(NAME)).key
+        await want(cluster, 0)
+        await cluster.clock.sleep(10_000)
+        await cluster.engine("n1").writes.delete(RepositoryName(NAME), request_key="", actor="t", is_for_good=True)
+        await cluster.clock.sleep(10_000)
+        copy = cluster.nodes[N4].disk.replicas
+        assert not copy[key].state.is_deleted
+        store, errors = cluster.engine("n4").replicas.disk.store, [Overloaded("too many open files")] * failures
+        listed = store.list_replicas
+
+        async def list_replicas(homes=None, **more):
+            if errors and homes == {before.partition}:
+                raise errors.pop()
+            return await listed(homes, **more)
+
+        monkeypatch.setattr(store, "list_replicas", list_replicas)
+        await cluster.engine("n1").read_replicas.set_read_replicas(before.partition, count=None, nodes=[N4])
+        await cluster.clock.sleep(30_000)
+        assert not errors
+        assert key not in copy or copy[key].state.is_deleted
+
+    play(story, rebalance=replace(MOVES, drop_after_ms=600_000))

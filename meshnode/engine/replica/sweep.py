@@ -95,6 +95,8 @@ class Sweeper:
         self._is_reading = False
         self._partitions: Mapping[PartitionId, Partition] = {}
         """Partitions as they were when this node's roles were looked at last."""
+        self._entered: set[PartitionId] = set()
+        """Partitions that this node has come to, and whose copies on its disk are not among `_open` yet."""
         self._seen = -1
         self._is_wanted = asyncio.Event()
 
@@ -152,6 +154,22 @@ class Sweeper:
                 continue
             residents = self._index.residents_of(number)
             self._open.update(dict.fromkeys(RepositoryId(one.hex()) for one in sorted(residents)))
+            if before:  # at the start all records come anyway
+                self._entered.add(number)
+
+    async def _note_former_copies(self) -> None:
+        """Have copies looked at that are left of an earlier time in a partition: what was deleted since is no resident of it."""
+        if not (entered := frozenset(self._entered)):
+            return
+        try:
+            keys = await self._replicas.disk.store.list_replicas(self._records.homes_of(entered))
+        except MeshError as error:  # no other repair waits for it
+            log.warning("sweep_postponed", extra={"error": str(error)})
+            return
+        for key in keys:
+            if self._records.partition_of(key) in entered:
+                self._open.setdefault(key.repository, None)
+        self._entered -= entered
 
     def _is_new_here(self, partition: Partition, former: Partition | None) -> bool:
         """Whether this node has replicas in a partition and had none before, or they count now and did not, or the reverse."""
@@ -190,6 +208,7 @@ class Sweeper:
         A record or replica that cannot be read keeps none of the others from it.
         """
         self._note_roles()
+        await self._note_former_copies()
         self._handed = {repository: key for repository, key in self._handed.items() if self._is_waiting(key)}
         count = BUSY_PAGE if self._activity.is_busy() else max(KEYS_AT_ONCE, len(self._open) - len(self._handed))
         for _ in range(min(len(self._resting), count)):
