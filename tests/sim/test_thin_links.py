@@ -11,7 +11,7 @@ import pytest
 from meshnode.base.waits import caller_waits
 from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.engine.write.links import IDLE_MS
-from meshnode.engine.write.shipping import STREAM
+from meshnode.engine.write.shipping import STREAM, Shipment
 from meshnode.peer.memory import MemoryPeers
 from meshnode.ports import StageMessage, StagePrepare
 from tests.sim.memory_cluster import MAIN, MemoryCluster
@@ -185,8 +185,19 @@ def test_a_write_that_joins_one_which_waits_for_room_is_refused_by_its_own_time(
     play(story)
 
 
-@pytest.mark.parametrize("padding", [PADDING, 6_000_000], ids=["waits for room", "its pack drains"])
+@pytest.mark.parametrize("padding", [PADDING, 1_200_000], ids=["waits for room", "its pack drains"])
 def test_a_client_that_leaves_before_its_round_is_sent_leaves_nothing(monkeypatch, padding: int) -> None:
+    let_arrive, draining = Shipment.let_arrive, set()
+
+    async def watched(shipment: Shipment) -> None:
+        draining.add(shipment)
+        try:
+            await let_arrive(shipment)
+        finally:
+            draining.remove(shipment)
+
+    monkeypatch.setattr(Shipment, "let_arrive", watched)
+
     async def story(cluster: MemoryCluster) -> None:
         await fill(cluster)
         before = await begin(cluster)
@@ -195,6 +206,7 @@ def test_a_client_that_leaves_before_its_round_is_sent_leaves_nothing(monkeypatc
         await cluster.clock.sleep(100)
         leaving = asyncio.ensure_future(push(cluster, "n1", NAME, [(branch(1), "", B)], padding=padding))
         await cluster.clock.sleep(8_000)
+        assert len(draining) == (padding > PADDING)
         assert leaving.cancel()
         assert all("ok refs/" in report for report in await others)
         await cluster.clock.sleep(60_000)
