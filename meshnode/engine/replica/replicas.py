@@ -353,8 +353,12 @@ class Replicas:
             await elapse(self._clock, lambda: max(100, self._settings.prepared_age_ms // 4))
             now = self._clock.monotonic_ms()
             for key, ages in list(self._open_since_ms.items()):
-                old = [round_id for round_id, since in ages.items() if now - since >= self._settings.prepared_age_ms]
-                if not (old := [round_id for round_id in old if round_id not in self.driven]):
+                old = [
+                    round_id
+                    for round_id, since in ages.items()
+                    if now - since >= self._settings.prepared_age_ms and round_id not in self.driven
+                ]
+                if not old:
                     continue
                 try:
                     ages.update(dict.fromkeys(old, now))
