@@ -6,12 +6,11 @@ A turn ends by itself after a while, though its work goes on: what takes long ke
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable
 from contextlib import asynccontextmanager
-from typing import TypeAlias
 
-_Line: TypeAlias = OrderedDict[asyncio.Future[None], None]
+from meshnode.base.fairness import FairLine
 
 
 class Turns:
@@ -22,12 +21,24 @@ class Turns:
         self._at_once = at_once
         self._turn_s = None if turn_ms is None else turn_ms / 1_000
         self._taken: Counter[Hashable] = Counter()
-        self._waiting: dict[Hashable, OrderedDict[str, _Line]] = {}
-        """The parties that wait, the next one first; none has an empty line."""
+        self._waiting: dict[Hashable, FairLine[asyncio.Future[None]]] = {}
 
     def is_free(self, key: Hashable) -> bool:
         """Whether a turn can be had without a wait."""
         return self._taken[key] < self._at_once
+
+    def has_room(self, key: Hashable, party: str, waiting_max: int) -> bool:
+        """Whether one more of the party may wait, as `fairness.has_room` has it."""
+        line = self._waiting.get(key)
+        return waiting_max > 0 if line is None else line.has_room(party, waiting_max)
+
+    def count(self, key: Hashable) -> int:
+        """How many have a turn or wait for one."""
+        return self._taken[key] + len(self._waiting.get(key, ()))
+
+    def count_all(self) -> int:
+        """The same over all keys."""
+        return sum(map(self.count, self._taken))
 
     @asynccontextmanager
     async def take(self, key: Hashable) -> AsyncIterator[None]:
@@ -60,28 +71,20 @@ class Turns:
         return end
 
     async def _wait(self, key: Hashable, party: str, turn: asyncio.Future[None]) -> None:
-        parties = self._waiting.setdefault(key, OrderedDict())
-        line = parties.setdefault(party, OrderedDict())
-        line[turn] = None
+        line = self._waiting.setdefault(key, FairLine())
+        line.append(party, turn)
         try:
             await turn
         except asyncio.CancelledError:
             if not turn.cancelled():  # it had come just now
                 self._hand_on(key)
-            elif turn in line:
-                del line[turn]
-                if not line:
-                    del parties[party]
+            line.discard(party, turn)
             raise
 
     def _hand_on(self, key: Hashable) -> None:
-        parties = self._waiting.get(key)
-        while parties:
-            party, line = parties.popitem(last=False)
-            turn, _ = line.popitem(last=False)
-            if line:
-                parties[party] = line
-            if not turn.done():
+        line = self._waiting.get(key)
+        while line:
+            if not (turn := line.pop()).done():
                 turn.set_result(None)
                 return
         self._waiting.pop(key, None)

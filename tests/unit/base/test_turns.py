@@ -41,7 +41,7 @@ def test_parties_have_turns_alternately_and_nothing_is_kept_of_who_left() -> Non
             await asyncio.sleep(0)
             tasks[3].cancel()
             await asyncio.sleep(0)
-            assert list(turns._waiting["a"]) == ["x", "y", "z"]
+            assert (turns.count("a"), turns.count("b"), turns.count_all()) == (7, 0, 7)
         await asyncio.wait(tasks)
         return "".join(order)
 
