@@ -14,6 +14,17 @@ Held: TypeAlias = "dict[Hashable, deque[asyncio.Future[None]] | None]"
 """The keys that are held, each with those who wait for it."""
 
 
+class KeyedLocks:
+    """Nothing bounds how many wait for one, or how long."""
+
+    def __init__(self) -> None:
+        self._held: Held = {}
+
+    def hold(self, key: Hashable) -> Turn:
+        """Hold the key's lock."""
+        return Turn(self._held, key)
+
+
 class Turn:
     """Holds a key inside."""
 

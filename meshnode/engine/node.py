@@ -47,7 +47,7 @@ from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.repository_index import RepositoryIndex
 from meshnode.engine.ground.router import CandidateRouter
 from meshnode.engine.ground.site import Site
-from meshnode.engine.ground.slots import KeyedLocks
+from meshnode.engine.ground.slots import WriteSlots
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.moves.absent_nodes import AbsentNodes
 from meshnode.engine.moves.catalog_gc import CatalogGc
@@ -350,7 +350,7 @@ class NodeEngine:
             peers=self.peers,
             replicas=self.replicas,
             driver=self.driver,
-            slots=KeyedLocks(limits),
+            slots=WriteSlots(limits),
             turns=WriteTurns(limits),
             links=Links(limits, replication),
         )

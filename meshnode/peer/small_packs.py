@@ -23,6 +23,7 @@ from meshnode.auth.answers import CallFailed
 from meshnode.base.company import MET_MS, CompanyWait
 from meshnode.base.crowds import Crowds
 from meshnode.base.errors import InvalidRequest, MeshError, OutcomeUnknown
+from meshnode.base.fairness import by_turns
 from meshnode.base.ids import NodeId, RepositoryName, parse_node_id
 from meshnode.config import LimitSettings
 from meshnode.peer.grpc import request_metadata
@@ -119,12 +120,13 @@ class SmallPacks:
         task.add_done_callback(self._tasks.discard)
 
     async def _take(self, line: Line) -> list[_Push]:
-        """The pushes of the next call."""
+        """The pushes of the next call, by turns of those who push."""
         try:
             await self._crowds.gather(line, self._waiting[line], is_behind_others=line[1] is not None)
         finally:
             self._beginning.remove(line)
-        waiting = [push for push in self._waiting.pop(line) if not push.report.done()]
+        awaited = [push for push in self._waiting.pop(line) if not push.report.done()]
+        waiting = by_turns(awaited, lambda push: push.message.header.actor)
         together: list[_Push] = []
         size = 0
         for push in waiting[:SMALL_PACKS_MAX]:

@@ -24,6 +24,7 @@ from meshnode.base.errors import (
     ReplicaBehind,
 )
 from meshnode.base.ids import SYMBOLIC, Generation, ObjectId, RoundId
+from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ReplicationSettings
 from meshnode.core import participant as rules
@@ -35,7 +36,6 @@ from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.intervals import elapse
 from meshnode.engine.ground.records import RecordAt, Records
 from meshnode.engine.ground.site import Site
-from meshnode.engine.ground.slots import KeyedLocks
 from meshnode.engine.replica.arrivals import Arrivals
 from meshnode.engine.replica.readers import Readers
 from meshnode.engine.replica.settling import Settling

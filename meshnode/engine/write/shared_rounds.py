@@ -17,12 +17,13 @@ import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
-from itertools import chain, zip_longest
+from itertools import chain
 from typing import Final
 
 from meshnode.base.company import CompanyWait
 from meshnode.base.crowds import Crowds
 from meshnode.base.errors import Fenced, MeshError, Overloaded, RepositoryNotFound
+from meshnode.base.fairness import by_turns, has_room
 from meshnode.base.ids import HEAD, RefName
 from meshnode.base.waits import patience_s
 from meshnode.config import LimitSettings
@@ -143,7 +144,9 @@ class SharedRounds:
         if waiting is None:
             waiting = self._waiting[key] = []
             self._writer.site.supervisor.spawn("shared-rounds", self._run(key, waiting))
-        if len(waiting) >= WAITING_MAX:
+        if len(waiting) >= WAITING_MAX and not has_room(
+            len(waiting), sum(one.request.actor == write.request.actor for one in waiting), WAITING_MAX
+        ):
             raise Overloaded("too many writes wait for this repository", retry_after_ms=RETRY_AFTER_MS)
         write.begin_by_s = asyncio.get_running_loop().time() + patience_s(self._limits.queue_wait_ms / 1_000)
         waiting.append(write)
@@ -213,6 +216,8 @@ class SharedRounds:
             if not isinstance(error, MeshError):
                 raise
             return
+        served = {write.request.actor for write in writes}
+        waiting.sort(key=lambda one: one.request.actor in served)  # the next round may have room for one write only
         if finish.outcome is Outcome.PUBLISHED:
             writer.replicas.disk.packs.note_written(key, _packs_of(writes))
         for write, one in zip(writes, round_.writes(), strict=True):
@@ -353,16 +358,10 @@ def _choose(
 
     The first one goes whatever it brings.
     """
-    by_actor: dict[str, list[SmallWrite]] = {}
-    for write in waiting:
-        if not write.answer.done():
-            by_actor.setdefault(write.request.actor, []).append(write)
     room = WRITES_MAX - len(before)
     size_bytes = sum(write.pack.stored_bytes for write in before)
     chosen: list[SmallWrite] = []
-    for write in chain.from_iterable(zip_longest(*by_actor.values())):
-        if write is None:
-            continue
+    for write in by_turns([one for one in waiting if not one.answer.done()], lambda one: one.request.actor):
         if len(chosen) == room or (size_bytes + write.pack.stored_bytes > bytes_max and (chosen or before)):
             break
         if names.take(write.names):

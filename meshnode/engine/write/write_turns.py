@@ -16,13 +16,14 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcon
 from typing import Final
 
 from meshnode.base.errors import Overloaded
+from meshnode.base.fairness import Headcount
+from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.turns import Turns
 from meshnode.base.waits import patience_s
 from meshnode.config import LimitSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.queued_semaphore import RETRY_AFTER_MS
-from meshnode.engine.ground.slots import KeyedLocks
 
 TURNS_MAX: Final = 48
 """Three full calls for votes; they keep the processor busy where a write takes up to a seventh of a second."""
@@ -47,13 +48,13 @@ class WriteTurns:
         self._open: dict[ReplicaKey, _Turn] = {}
         self._at_work: Counter[ReplicaKey] = Counter()
         self._lines = KeyedLocks()
-        """One write of a repository stands in line, the others behind it."""
-        self._waiting = 0
+        """One of a caller's writes to a repository stands in line, the others behind it."""
+        self._waiting = Headcount()
 
     @property
     def is_unused(self) -> bool:
         """Whether no write has a turn or waits for one."""
-        return not (self._open or self._at_work or self._waiting)
+        return not (self._open or self._at_work or self._waiting.total)
 
     @asynccontextmanager
     async def take(self, key: ReplicaKey, actor: str) -> AsyncIterator[None]:
@@ -91,16 +92,15 @@ class WriteTurns:
         return self._open[key]
 
     async def _wait(self, key: ReplicaKey, actor: str) -> _Turn:
-        if self._waiting >= WAITING_MAX:
+        if not self._waiting.enter(actor, WAITING_MAX):
             raise _overloaded()
-        self._waiting += 1
         try:
-            async with asyncio.timeout(patience_s(self._limits.queue_wait_ms / 1_000)), self._lines.hold(key):
+            async with asyncio.timeout(patience_s(self._limits.queue_wait_ms / 1_000)), self._lines.hold((key, actor)):
                 return await self._find(key, actor)
         except TimeoutError as error:
             raise _overloaded() from error
         finally:
-            self._waiting -= 1
+            self._waiting.leave(actor)
 
 
 def _overloaded() -> Overloaded:

@@ -38,7 +38,7 @@ from meshnode.core.write import Finish, Outcome
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.records import RecordAt, Records
 from meshnode.engine.ground.site import Site
-from meshnode.engine.ground.slots import KeyedLocks
+from meshnode.engine.ground.slots import WriteSlots
 from meshnode.engine.replica.replicas import Replicas
 from meshnode.engine.write.links import Links
 from meshnode.engine.write.rounds import NameChange, RoundDriver
@@ -97,7 +97,7 @@ class Writer:
     peers: Peers
     replicas: Replicas
     driver: RoundDriver
-    slots: KeyedLocks
+    slots: WriteSlots
     turns: WriteTurns
     links: Links
 
@@ -204,7 +204,7 @@ class Writer:
             QuorumLost, Fenced, CatalogUnavailable, ReadOnly, ReplicaBehind, Overloaded: nothing was written.
             OutcomeUnknown: the round may still be published; fields `round` and `repository` name it.
         """
-        async with self.turns.ensure(key, request.actor), self.slots.hold(key):
+        async with self.turns.ensure(key, request.actor), self.slots.hold(key, request.actor):
             at = await (
                 self.records.read(key) if partition is None else self.records.read_at(key.repository, partition)
             )

@@ -15,7 +15,7 @@ from meshnode.peer.small_packs import CALLS_MAX, COMPANY_MIN, METHOD
 from meshnode.ports import PushOutcome, TransportReply, TransportRequest
 from meshnode.rpc.cluster import small_packs
 from meshnode.v1 import transport_pb2 as pb
-from meshnode.wire.transport import CHUNK_BYTES_MAX
+from meshnode.wire.transport import CHUNK_BYTES_MAX, SMALL_PACKS_MAX
 from tests.adapters.peer.test_remote_transport import REQUEST, remote_of
 from tests.unit.rpc.fakes import FakeTransport
 from tests.unit.wire.samples import KEY, N2
@@ -86,6 +86,20 @@ async def test_those_that_wait_go_together_and_each_has_its_own_report() -> None
         assert await other == (b"had elsewhere", 43)
         assert len(site.heard_of) <= sent + 2
     assert {request.actor for request in leader.requests} == {"user:ann"}
+
+
+async def test_somebody_elses_push_goes_in_the_next_call_however_many_of_a_flood_wait() -> None:
+    leader = Leader()
+    async with remote_of(leader) as (remote, _):
+        pushes, sent = [], 1 + CALLS_MAX
+        for number in range(sent):
+            pushes.append(asyncio.ensure_future(push(remote, b"%d" % number)))
+            await until(lambda: len(leader.received) == len(pushes))
+        pushes += [asyncio.ensure_future(push(remote, b"flood")) for _ in range(3 * SMALL_PACKS_MAX)]
+        own = asyncio.ensure_future(remote.receive_small_pack(N2, replace(REQUEST, actor="user:ada"), b"own"))
+        leader.may_answer.set()
+        await asyncio.gather(*pushes, own)
+    assert leader.received.index(b"own") < sent + 2 * SMALL_PACKS_MAX
 
 
 @pytest.mark.parametrize(

@@ -55,6 +55,17 @@ def test_a_person_waits_for_one_write_of_a_flood_and_not_for_all() -> None:
     assert (begun[-1], max(begun)) == (10, 500)
 
 
+def test_a_person_stands_in_line_by_herself_for_a_repository_that_a_flood_waits_for_too() -> None:
+    begun = begins(*((f"{number}", "job", 0, 10) for number in range(100)), ("99", "person", 5, 10))
+    assert begun[-1] == 10
+
+
+def test_a_line_that_is_full_has_room_for_somebody_else(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(write_turns, "WAITING_MAX", 4)
+    begun = begins(*((f"{number}", "job", 0, 10) for number in range(7)), ("own", "person", 5, 10))
+    assert begun[-2:] == [None, 10]
+
+
 def test_repositories_that_are_never_at_rest_keep_no_turn() -> None:
     floods = [(key, "job", comes_ms, 25) for key in "ab" for comes_ms in range(0, 1_000, 10)]
     assert begins(("c", "job", 5, 10), *floods)[0] == 45
