@@ -31,7 +31,11 @@ class HttpBounds:
     discard_ms: int = 5_000
     """Longest time for which a refused request's body is read away."""
     requests_max: int = 1_024
-    """Requests at once on this node; each costs at most a few pieces of memory."""
+    """Requests that are served at once on this node, as `base/fairness.py` counts; each costs at most a few pieces of memory."""
+    arrivals_max: int = 4_096
+    """The same with those whose token is being looked at, or that are being refused."""
+    refusal_ms: int = 500
+    """How long a request for which there is no room waits for its refusal: clients that come back at once would keep the node busy refusing."""
     close_ms: int = 5_000
     """How long a request that was cut off may take to clean up."""
 

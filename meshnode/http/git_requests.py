@@ -19,10 +19,12 @@ from typing import Final
 from aiohttp import web
 
 from meshnode.base.errors import DeadlineExceeded, MeshError, OutcomeUnknown, Overloaded
+from meshnode.base.fairness import Headcount
 from meshnode.base.ids import NodeId
 from meshnode.base.iterators import close
 from meshnode.base.quick_dataclass import replace
 from meshnode.config import Config
+from meshnode.engine.ground.queued_semaphore import RETRY_AFTER_MS
 from meshnode.engine.write.pack_admission import NODE_LIMIT, REPOSITORY_LIMIT, PackAdmission
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.http.access_log import CLIENT_GONE, SERVER_LABEL, AccessLine
@@ -67,6 +69,7 @@ class GitRequests:
         self._config = config
         self._own = own
         self._bounds = bounds
+        self._served = Headcount()
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Answer one request and write its line to the log; whatever happens, nothing is left running."""
@@ -112,13 +115,19 @@ class GitRequests:
             may_create=target.service is GitService.RECEIVE_PACK and self._config.push.is_create_on_push,
             subjects=visitor.subjects,
         )
-        if target.step is Step.ADVERTISE:
-            async with _Within(self._config.limits.fetch_ms_max):
-                reply = await self._transport.info_refs(wanted, target.service)
-                await _stream(exchange, reply, target, prefix=_service_header(target.service, line.version))
-        else:
-            await self._exchange(exchange, target, wanted)
-        await exchange.writer.finish()
+        if not self._served.enter(wanted.actor, self._bounds.requests_max):
+            await asyncio.sleep(self._bounds.refusal_ms / 1_000)
+            raise too_many_requests()
+        try:
+            if target.step is Step.ADVERTISE:
+                async with _Within(self._config.limits.fetch_ms_max):
+                    reply = await self._transport.info_refs(wanted, target.service)
+                    await _stream(exchange, reply, target, prefix=_service_header(target.service, line.version))
+            else:
+                await self._exchange(exchange, target, wanted)
+            await exchange.writer.finish()
+        finally:
+            self._served.leave(wanted.actor)
 
     async def _exchange(self, exchange: _Exchange, target: Target, wanted: TransportRequest) -> None:
         _check_content_type(exchange.request, target.service)
@@ -134,7 +143,8 @@ class GitRequests:
         limit = _Within(limits.push_ms_max, is_write=True) if is_push else _Within(limits.fetch_ms_max)
         size = exchange.request.content_length
         is_small = is_push and size is not None and size <= SMALL_BYTES_MAX
-        async with self._admission.small_place() if is_small else self._admission.place(target.name), limit:
+        places, actor = self._admission, wanted.actor
+        async with places.small_place(actor) if is_small else places.place(target.name, actor), limit:
             serve = self._transport.receive_pack if is_push else self._transport.upload_pack
             with self._metrics.pack_in_flight(target.service.value.removeprefix("git-")):
                 reply = await serve(replace(wanted, is_small=is_small, is_long=is_push and size is None), body)
@@ -163,6 +173,11 @@ class GitRequests:
         except (ConnectionError, DeadlineExceeded):
             writer.abort()
             line.status = CLIENT_GONE
+
+
+def too_many_requests() -> Overloaded:
+    """What a request is told for which the node has no room."""
+    return Overloaded("too many requests at once", limit=NODE_LIMIT, retry_after_ms=RETRY_AFTER_MS)
 
 
 class _Exchange:

@@ -19,14 +19,13 @@ from typing import Any, Final
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError
 
-from meshnode.base.errors import DeadlineExceeded, Draining, InvalidRequest, MeshError, Overloaded
+from meshnode.base.errors import DeadlineExceeded, Draining, InvalidRequest, MeshError
 from meshnode.base.ids import NodeId
 from meshnode.config import Config
 from meshnode.config.checks import CannotListen, is_loopback, parse_address
-from meshnode.engine.ground.queued_semaphore import RETRY_AFTER_MS
-from meshnode.engine.write.pack_admission import NODE_LIMIT, PackAdmission
+from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.http.bounds import HttpBounds
-from meshnode.http.git_requests import GitRequests
+from meshnode.http.git_requests import GitRequests, too_many_requests
 from meshnode.http.identity import REALM, Gate, TokenVerifier, find_no_keys
 from meshnode.http.listening import listen
 from meshnode.http.machine_pages import METHODS, MachinePages
@@ -205,8 +204,8 @@ class HttpServer:
             return Draining("this node starts; ask another one")
         if self._activity.is_draining() and self._is_new_work(request):
             return Draining("this node is out of service; ask another one")
-        if len(self._tasks) > self._bounds.requests_max:
-            return Overloaded("too many requests at once", limit=NODE_LIMIT, retry_after_ms=RETRY_AFTER_MS)
+        if len(self._tasks) > self._bounds.arrivals_max:
+            return too_many_requests()
         return None
 
     def _is_new_work(self, request: web.BaseRequest) -> bool:

@@ -1,4 +1,4 @@
-"""A semaphore with a queue of bounded length in front, first come, first served.
+"""A semaphore with a queue of bounded length in front, whose parties are served by turns (`base/fairness.py`).
 
 How many places there are is asked each time, so the number may change while places are taken: fewer, and nobody gets
 one until enough have been given back; more, and those who wait have them within seconds.
@@ -7,13 +7,12 @@ one until enough have been given back; more, and those who wait have them within
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from types import TracebackType
 from typing import Final
 
 from meshnode.base.errors import Overloaded
+from meshnode.base.fairness import FairLine
 
 RETRY_AFTER_MS: Final = 5_000
 """What a refused client is told to wait: a line that is full now moves within seconds."""
@@ -30,7 +29,7 @@ class QueuedSemaphore:
         self._queue_max = queue_max
         self._limit = limit
         self._taken = 0
-        self._line: deque[asyncio.Future[None]] = deque()
+        self._line: FairLine[asyncio.Future[None]] = FairLine()
 
     async def __aenter__(self) -> None:
         await self.acquire()
@@ -60,15 +59,15 @@ class QueuedSemaphore:
         """Whether a place can be taken without a wait."""
         return not self._line and self._taken < self._places()
 
-    async def acquire(self) -> None:
+    async def acquire(self, party: str = "") -> None:
         """Take a place, or wait in the line for one. Raises Overloaded where the line is full."""
         if self.is_free:
             self._taken += 1
             return
-        if len(self._line) >= self._queue_max():
+        if not self._line.has_room(party, self._queue_max()):
             raise self.overloaded("too many requests wait; try again later")
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._line.append(turn)
+        self._line.append(party, turn)
         try:
             while not turn.done():
                 self._let_in()
@@ -77,12 +76,11 @@ class QueuedSemaphore:
             if turn.done():
                 self.release()
             else:
-                with suppress(ValueError):
-                    self._line.remove(turn)
+                self._line.discard(party, turn)
             raise
 
     def release(self) -> None:
-        """Give a place back; the first in the line has it at once."""
+        """Give a place back; the next in the line has it at once."""
         self._taken -= 1
         self._let_in()
 
@@ -92,5 +90,5 @@ class QueuedSemaphore:
 
     def _let_in(self) -> None:
         while self._line and self._taken < self._places():
-            self._line.popleft().set_result(None)
+            self._line.pop().set_result(None)
             self._taken += 1

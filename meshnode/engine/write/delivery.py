@@ -166,7 +166,7 @@ class Delivery:
                 with suppress(NeedsGit), shared.room_for(len(head)):
                     return await self.share(shared, head, edits, make_draft, make_request, deleted=deleted)
             if head is not None and len(head) <= SMALL_BYTES_MAX and whole is None:
-                line = shared.at_git.place(self._name)
+                line = shared.at_git.place(self._name, (await make_request()).actor)
         await self._catch_up()
         counted = None if pack is None else self._counted(pack)
         attempt = partial(self._try, make_draft=make_draft, make_request=make_request)

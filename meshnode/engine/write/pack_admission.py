@@ -4,7 +4,7 @@
     small_place():  a semaphore of its own (1,024 run)  ->  work
 
 A request waits for its repository first and for the node last, so a busy repository never holds more of the
-node's places than its own share. Lines are first come, first served. One wait has one limit over both
+node's places than its own share. In each line callers alternate. One wait has one limit over both
 semaphores. That of a repository lives only while somebody is in it.
 
 A small push takes no place of a pack: it needs no process, and mostly waits for others to share a round with.
@@ -67,7 +67,7 @@ class PackAdmission:
         return len(self._repositories)
 
     @asynccontextmanager
-    async def place(self, name: RepositoryName) -> AsyncIterator[None]:
+    async def place(self, name: RepositoryName, actor: str) -> AsyncIterator[None]:
         """Hold a place for one pack of a repository.
 
         Raises:
@@ -83,7 +83,7 @@ class PackAdmission:
             )
         held: list[QueuedSemaphore] = []
         try:
-            await self._take(held, semaphore, self._node)
+            await self._take(held, actor, semaphore, self._node)
             yield
         finally:
             for taken in reversed(held):
@@ -91,26 +91,26 @@ class PackAdmission:
             if semaphore.is_unused and self._repositories.get(name) is semaphore:
                 del self._repositories[name]
 
-    def small_place(self) -> AbstractAsyncContextManager[None]:
+    def small_place(self, actor: str) -> AbstractAsyncContextManager[None]:
         """Hold a place for a small push. Raises Overloaded as `place`."""
-        return self._small if self._small.is_free else self._small_place_later()
+        return self._small if self._small.is_free else self._small_place_later(actor)
 
     @asynccontextmanager
-    async def _small_place_later(self) -> AsyncIterator[None]:
+    async def _small_place_later(self, actor: str) -> AsyncIterator[None]:
         held: list[QueuedSemaphore] = []
         try:
-            await self._take(held, self._small)
+            await self._take(held, actor, self._small)
             yield
         finally:
             for taken in held:
                 taken.release()
 
-    async def _take(self, held: list[QueuedSemaphore], *semaphores: QueuedSemaphore) -> None:
+    async def _take(self, held: list[QueuedSemaphore], actor: str, *semaphores: QueuedSemaphore) -> None:
         current = semaphores[0]
         try:
             async with asyncio.timeout(self._limits.queue_wait_ms / 1_000):
                 for current in semaphores:
-                    await current.acquire()
+                    await current.acquire(actor)
                     held.append(current)
         except TimeoutError as error:
             raise current.overloaded("no place became free in time; try again later") from error

@@ -88,7 +88,7 @@ class TransportServicer:
             yield report
 
     def _place(self, request: TransportRequest) -> AbstractAsyncContextManager[None]:
-        return nullcontext() if request.is_forwarded else self._admission.place(request.name)
+        return nullcontext() if request.is_forwarded else self._admission.place(request.name, request.actor)
 
 
 def _request(header: transport_pb2.TransportHeader, call: Call) -> TransportRequest:

@@ -2,7 +2,8 @@
 
 Three crowds are counted apart. A flood of applications' reads must not keep a commit of another node from landing, for then
 nothing the flood waits for could finish; nor a health check from being answered, for then a busy node would be taken for a
-broken one. And what strangers may call must not take an application's place.
+broken one. And what strangers may call must not take an application's place. Within a crowd, one caller's flood leaves room to the others
+(`base/fairness.py`).
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import Final
 
 from meshnode.auth.registry import Caller, CallerKind
 from meshnode.base.errors import Draining, Forbidden, Overloaded, Unauthenticated
+from meshnode.base.fairness import Headcount
 from meshnode.core.applications import Role
 from meshnode.ports import Activity
 from meshnode.rpc.pipeline.method import CallerRole, Kind, Method
@@ -85,13 +87,13 @@ class Admission:
             _Crowd.APPLICATIONS: calls_max,
             _Crowd.EVERYONE: OPEN_CALLS_MAX,
         }
-        self._running = dict.fromkeys(_Crowd, 0)
+        self._running = {crowd: Headcount() for crowd in _Crowd}
         self._working = 0
 
     @property
     def running(self) -> int:
         """Calls being served now."""
-        return sum(self._running.values())
+        return sum(one.total for one in self._running.values())
 
     @property
     def working(self) -> int:
@@ -113,12 +115,12 @@ class Admission:
         is_work = is_new and not is_for_operators(method)
         if (self._activity.is_stopping() and is_new) or (self._activity.is_draining() and is_work):
             raise Draining("node is draining")
-        if self._running[crowd] >= self._limits[crowd]:
+        running, party = self._running[crowd], "" if caller is None else caller.issuer
+        if not running.enter(party, self._limits[crowd]):
             raise Overloaded("too many calls at once", calls_max=self._limits[crowd], retry_after_ms=200)
-        self._running[crowd] += 1
         self._working += is_work
         try:
             yield
         finally:
-            self._running[crowd] -= 1
+            running.leave(party)
             self._working -= is_work

@@ -7,6 +7,7 @@ import logging
 import socket
 import ssl
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
@@ -221,6 +222,43 @@ async def test_a_full_node_refuses_requests_at_the_door() -> None:
         assert (await ask(server, get("/healthz"))).status == 200
     assert refused.status == 503
     assert "retry-after" in refused.headers
+
+
+async def test_requests_that_are_not_looked_at_yet_have_a_limit_too() -> None:
+    async with serving(FakeTransport(hold), bounds=HttpBounds(arrivals_max=1)) as server, wire(server) as first:
+        await first.send(post(FETCH, 4), b"0000")
+        await first.head()
+        assert (await ask(server, get(REFS, Authorization="Bearer unknown"))).status == 503
+
+
+async def test_a_flood_that_fills_the_node_leaves_room_to_somebody_else() -> None:
+    bounds = HttpBounds(requests_max=4, refusal_ms=0)
+    async with serving(FakeTransport(hold), bounds=bounds) as server, AsyncExitStack() as flood:
+        for _ in range(4):
+            connection = await flood.enter_async_context(wire(server))
+            await connection.send(post(FETCH, 4), b"0000")
+            await connection.head()
+        assert (await ask(server, get(REFS))).status == 503
+        for _ in range(2):
+            assert (await ask(server, get(REFS, Authorization="Bearer writer-token"))).status == 200
+
+
+@pytest.mark.parametrize(("path", "running", "waiting"), [(FETCH, 1, 4), (PUSH, 16, 16)], ids=["packs", "small pushes"])
+async def test_somebody_else_gets_into_a_full_line_and_waits_for_one_more_of_the_flood(path, running, waiting) -> None:
+    limits = LimitSettings(packs_per_repository=1, packs_per_node=1, queue_per_repository=4)
+    transport = FakeTransport(hold)
+    async with serving(transport, config(limits=limits)) as server, AsyncExitStack() as stack:
+        connections = []
+        for headers in [*[{}] * (running + waiting), {"Authorization": "Bearer writer-token"}]:
+            connections.append(await stack.enter_async_context(wire(server)))
+            await connections[-1].send(post(path, 4, **headers), b"0000")
+            await until(lambda: server.admission.running + server.admission.waiting == len(connections))
+        assert (await ask(server, post(path, 4), b"0000")).status in {429, 503}
+        for connection in connections[:2]:
+            await connection.head()
+            connection.reset()
+        assert (await connections[-1].head())[0] == 200
+        assert len(transport.requests) == running + 2
 
 
 async def test_a_reader_that_is_given_up_alarms_nobody(caplog: pytest.LogCaptureFixture) -> None:

@@ -34,7 +34,7 @@ class Holder:
         self.task = asyncio.create_task(self._hold(places, name))
 
     async def _hold(self, places: PackAdmission, name: RepositoryName) -> None:
-        async with places.place(name):
+        async with places.place(name, "job"):
             self.is_in = True
             await self._go.wait()
 
@@ -55,7 +55,7 @@ async def holding(places: PackAdmission, name: RepositoryName) -> AsyncIterator[
 
 async def test_a_place_that_is_free_is_given_at_once_and_leaves_no_lane_behind() -> None:
     places = admission()
-    async with places.place(ONE):
+    async with places.place(ONE, "job"):
         assert places.running == 1
         assert places.repositories == 1
     assert places.running == 0
@@ -87,7 +87,7 @@ async def test_a_full_line_is_refused_with_the_repositorys_limit() -> None:
         waiting = Holder(places, ONE)
         await asyncio.sleep(0)
         with pytest.raises(Overloaded) as caught:
-            async with places.place(ONE):
+            async with places.place(ONE, "job"):
                 pass
         assert caught.value.fields["limit"] == "packs_per_repository"
         assert caught.value.fields["retry_after_ms"]
@@ -100,7 +100,7 @@ async def test_a_wait_that_takes_too_long_is_refused_and_leaves_the_line() -> No
     places = admission(wait_ms=1)
     async with holding(places, ONE):
         with pytest.raises(Overloaded, match="in time"):
-            async with places.place(ONE):
+            async with places.place(ONE, "job"):
                 pass
         assert places.running == 1
     assert places.repositories == 0
@@ -110,7 +110,7 @@ async def test_a_full_node_is_said_to_be_full_and_gives_the_repositorys_place_ba
     places = admission(node=1, wait_ms=1)
     async with holding(places, ONE):
         with pytest.raises(Overloaded) as caught:
-            async with places.place(TWO):
+            async with places.place(TWO, "job"):
                 pass
         assert caught.value.fields["limit"] == "packs_per_node"
         assert places.repositories == 1

@@ -3,6 +3,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack
 
 import grpc
 import pytest
@@ -248,6 +249,18 @@ def test_a_busy_node_says_that_it_is_well_and_watchers_take_no_applications_plac
         with site.admission.enter(READER, check):
             assert site.admission.running == 4
     assert site.admission.running == 0
+
+
+def test_an_application_that_takes_all_places_leaves_room_to_another() -> None:
+    site = Site(calls_max=4)
+    call = next(method for method in METHODS if method.role is CallerRole.READER)
+    with ExitStack() as flood:
+        for _ in range(4):
+            flood.enter_context(site.admission.enter(READER, call))
+        with pytest.raises(Overloaded), site.admission.enter(READER, call):
+            pass
+        with site.admission.enter(registry.Caller("another", READER.kind, READER.role), call):
+            assert site.admission.running == 5
 
 
 async def test_calls_beyond_the_limit_are_refused_while_nodes_still_get_through() -> None:
