@@ -194,6 +194,8 @@ def _write(access: Access) -> None:
 class RequestNotes:
     """What those who work for a request have to say of it, however deep below the servers they are."""
 
+    actor: str = ""
+    """Who asks, where it is a call."""
     git_ms: float = 0.0
     """Time of its git processes."""
     store_ms: float = 0.0

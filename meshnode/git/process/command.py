@@ -29,9 +29,10 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
-from meshnode.base.errors import NO_GIT_NOW, DeadlineExceeded, MeshError, Overloaded
+from meshnode.base.errors import NO_GIT_NOW, MeshError, Overloaded
 from meshnode.base.quick_dataclass import dataclass
-from meshnode.git.process.priority import standing_back
+from meshnode.git.process.places import RETRY_AFTER_MS, RUNS_MAX, Places
+from meshnode.git.process.priority import ReaderCrowd, standing_back
 from meshnode.git.process.running import GitProcess, OnStderr
 
 _CONFIG: Final = (
@@ -49,7 +50,6 @@ WORKING_DIRECTORY: Final = "/"
 """Directory in which git runs: one that always stays."""
 _NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
 _EXHAUSTED: Final = {errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE}
-_RETRY_AFTER_MS: Final = 1_000
 _PIPES: Final = 5
 """What a spawn needs at most: three pipes, one of Popen's own, and a pidfd."""
 _IS_LEAKING: Final = sys.version_info < (3, 11, 4)
@@ -71,13 +71,14 @@ class GitCommands:
     def __init__(
         self,
         *,
-        concurrency_max: int = 32,
+        concurrency_max: int = RUNS_MAX,
         streams_max: int = 256,
         queue_max: int = 4_096,
         config: Sequence[str] = (),
         paths_bytes_max: Callable[[], int] = lambda: 0,
     ) -> None:
-        """Bound `run` and `open` apart, so that long transfers never keep short commands waiting.
+        """Bound `run` and `open` apart, so that long transfers never keep short commands waiting; and each that `is_question`
+        apart from the rest (`places.py`).
 
         `config` holds for every process that is not told otherwise. `paths_bytes_max` gives the memory of each that holds paths; 0: any.
 
@@ -94,8 +95,10 @@ class GitCommands:
         self._config = (*_CONFIG, *config)
         self._paths_bytes_max = paths_bytes_max
         self._inherited: tuple[int, ...] = ()
-        self._runs = _Places(concurrency_max, queue_max)
-        self._streams = _Places(streams_max, queue_max)
+        self._runs = Places(concurrency_max, queue_max)
+        self._streams = Places(streams_max, queue_max)
+        self._questions = Places(streams_max, queue_max, lane_max=concurrency_max)
+        self.readers: Final = ReaderCrowd()
 
     @property
     def can_set_buffer(self) -> bool:
@@ -122,6 +125,7 @@ class GitCommands:
         stdout_bytes_max: int = 64 << 20,
         config: Sequence[str] = (),
         niceness: int = 0,
+        is_question: bool = False,
     ) -> Completed:
         """Run `git <args>` to its end; a non-zero exit is an answer, not an error.
 
@@ -135,7 +139,7 @@ class GitCommands:
             Hindered: it was killed from outside, or the machine had too little for it. TooLarge: it needs more than `paths_bytes_max`.
         """
         process = await self._spawn(
-            self._runs,
+            self._questions if is_question else self._runs,
             args,
             environment=self._environment(git_dir, environment, config),
             deadline_ms=deadline_ms,
@@ -146,7 +150,7 @@ class GitCommands:
             process.feed(stdin)
             chunks: list[bytes] = []
             size = 0
-            with standing_back(process, niceness):
+            with standing_back(process, niceness, self.readers if is_question else None):
                 while chunk := await process.read():
                     size += len(chunk)
                     if size > stdout_bytes_max:
@@ -169,6 +173,7 @@ class GitCommands:
         is_bulk: bool = True,
         buffer_bytes: int | None = None,
         on_stderr: OnStderr | None = None,
+        is_question: bool = False,
     ) -> GitProcess:
         """Start `git <args>` with pipes; the caller owns it: `async with await commands.open(...) as process`.
 
@@ -180,7 +185,7 @@ class GitCommands:
             Overloaded: too many wait already, or the machine is out of processes.
         """
         return await self._spawn(
-            self._streams,
+            self._questions if is_question else self._streams,
             args,
             environment=self._environment(git_dir, environment, config),
             deadline_ms=deadline_ms,
@@ -192,7 +197,7 @@ class GitCommands:
 
     async def _spawn(
         self,
-        places: _Places,
+        places: Places,
         argv: Sequence[str],
         *,
         environment: Mapping[str, str],
@@ -204,26 +209,27 @@ class GitCommands:
     ) -> GitProcess:
         loop = asyncio.get_running_loop()
         expires_at = loop.time() + deadline_ms / 1000
-        await places.enter(argv[0], deadline_ms)
+        place = await places.take(_command_of(argv), expires_at)
         try:
             process = GitProcess(
                 self._start([*launcher, self._git, *argv], environment, has_stdin=has_stdin),
                 name=argv[0],
                 deadline_ms=max(int((expires_at - loop.time()) * 1000), 1),
-                on_exit=places.leave,
+                on_exit=place.leave,
                 on_stderr=on_stderr,
                 is_bulk=is_bulk,
             )
         except OSError as error:
-            places.leave()
+            place.leave()
             if error.errno in _EXHAUSTED:
                 raise Overloaded(
-                    NO_GIT_NOW, command=argv[0], cause=str(error), retry_after_ms=_RETRY_AFTER_MS
+                    NO_GIT_NOW, command=argv[0], cause=str(error), retry_after_ms=RETRY_AFTER_MS
                 ) from error
             raise MeshError("cannot start git", command=argv[0], cause=str(error)) from error
         except BaseException:  # a NUL in an argument, say: the place must not stay taken
-            places.leave()
+            place.leave()
             raise
+        place.give_to(process)
         if _holds_paths(argv) and (bytes_max := self._paths_bytes_max()):
             process.limit_memory(bytes_max)
         return process
@@ -276,33 +282,8 @@ def _check_descriptors() -> None:
 
 
 def _holds_paths(argv: Sequence[str]) -> bool:
-    return next((word for word in argv if not word.startswith("-")), "") in _HOLDING_PATHS or _PICKING in argv
+    return _command_of(argv) in _HOLDING_PATHS or _PICKING in argv
 
 
-class _Places:
-    """Processes at once and callers waiting, both bounded."""
-
-    def __init__(self, places_max: int, queue_max: int) -> None:
-        self._free = asyncio.Semaphore(places_max)
-        self._waiting = 0
-        self._queue_max = queue_max
-
-    async def enter(self, name: str, deadline_ms: int) -> None:
-        if not self._free.locked():
-            await self._free.acquire()
-            return
-        if self._waiting >= self._queue_max:
-            raise Overloaded(
-                "too many git commands wait", command=name, queue_max=self._queue_max, retry_after_ms=_RETRY_AFTER_MS
-            )
-        self._waiting += 1
-        try:
-            async with asyncio.timeout(deadline_ms / 1000):
-                await self._free.acquire()
-        except TimeoutError as error:
-            raise DeadlineExceeded("no place for git came free in time", command=name) from error
-        finally:
-            self._waiting -= 1
-
-    def leave(self) -> None:
-        self._free.release()
+def _command_of(argv: Sequence[str]) -> str:
+    return next((word for word in argv if not word.startswith("-")), "")

@@ -184,7 +184,7 @@ class ObjectPool:
             if piece := known.data[start : None if length is None else start + length]:
                 yield piece
             return
-        async with self._batch(source) as batch:
+        async with self._batch(source, is_question=True) as batch:
             await batch.ask([("contents", oid)])
             info = await batch.header(oid)
             if info is None:
@@ -205,9 +205,9 @@ class ObjectPool:
                 batch.is_at_rest = True
 
     @asynccontextmanager
-    async def _batch(self, source: Source) -> AsyncIterator[ObjectBatch]:
+    async def _batch(self, source: Source, *, is_question: bool = False) -> AsyncIterator[ObjectBatch]:
         """A process of the replica; it is idle again afterwards where its answer was read to the end."""
-        batch = await self._take(source) or await self._start(source)
+        batch = await self._take(source) or await self._start(source, is_question=is_question)
         batch.is_at_rest = False
         try:
             yield batch
@@ -237,7 +237,7 @@ class ObjectPool:
             await batch.process.kill()
         return None
 
-    async def _start(self, source: Source) -> ObjectBatch:
+    async def _start(self, source: Source, *, is_question: bool) -> ObjectBatch:
         key, birth = source
         path = self._layout.repository(key)
         process = await self._commands.open(
@@ -246,6 +246,7 @@ class ObjectPool:
             environment=PLAIN,
             deadline_ms=LIFETIME_MS,
             is_bulk=False,
+            is_question=is_question,
         )
         # Its birth as it was before: if the directory is replaced meanwhile, the process is not asked again.
         return ObjectBatch(process, path, birth)

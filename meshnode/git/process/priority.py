@@ -2,6 +2,7 @@
 
     short work    as important as the node's own: somebody waits for it
     heavy work    `HEAVY_MS` of processor time later at a low priority, so that it delays nobody else's short work
+    many readers  the more, the lower: hundreds of them would leave the node no time to keep its lease
 
 A process in a session of its own is scheduled in a group of its own where autogroups are on, as they are on most
 desktops and many servers: its priority then counts inside that group only, and the group has one as well.
@@ -29,26 +30,55 @@ CROWDED_MS: Final = 3
 """The same while others are heavy: each that joins them would else delay all short work for as long as it takes to tell."""
 LONG_MS: Final = 100
 """Time after which a process of one question is heavy whatever it used: those that it started may be at work."""
+CROWD_WEIGHT: Final = 2
+"""Heavy readers together get as much of a busy machine as so many other processes."""
+_STEP: Final = 1.25
+"""How much less the kernel gives for each step of niceness."""
+_NICENESS_MAX: Final = 19
 
 
 def stand_back(pid: int, niceness: int) -> None:
     """Lower the priority of a process that is not reaped, of its group and of what they will start. For good."""
     # From outside: a preexec_fn would cost the vfork. The whole group, as git may have started others by now.
     with contextlib.suppress(ProcessLookupError):
+        if os.getpriority(os.PRIO_PROCESS, pid) >= niceness:  # as the node itself: only root may come forward
+            return
         os.setpriority(os.PRIO_PGRP, pid, niceness)
     # No autogroups here; or set too often by somebody who is not root: then the priority above must do.
     with contextlib.suppress(OSError):
         Path(f"/proc/{pid}/autogroup").write_text(str(niceness))
 
 
+class ReaderCrowd:
+    """The processes that are at work for readers: questions and fetches."""
+
+    def __init__(self) -> None:
+        self._count = 0
+
+    @property
+    def niceness(self) -> int:
+        """How far one of them stands back that turns out to be heavy now."""
+        return min(round(math.log(max(self._count / CROWD_WEIGHT, 1), _STEP)), _NICENESS_MAX)
+
+    @contextlib.contextmanager
+    def one_more(self) -> Iterator[None]:
+        """Count one."""
+        self._count += 1
+        try:
+            yield
+        finally:
+            self._count -= 1
+
+
 @contextlib.contextmanager
-def standing_back(process: GitProcess, niceness: int) -> Iterator[None]:
+def standing_back(process: GitProcess, niceness: int, crowd: ReaderCrowd | None = None) -> Iterator[None]:
     """Have a process of one question stand back, with those it starts, where it turns out to be heavy."""
-    watch = Watch(process, niceness, time_max_ms=LONG_MS)
-    if niceness:
+    watch = Watch(process, niceness, crowd=crowd, time_max_ms=LONG_MS)
+    if niceness or crowd is not None:
         watch.begin()
     try:
-        yield
+        with contextlib.nullcontext() if crowd is None else crowd.one_more():
+            yield
     finally:
         watch.end()
 
@@ -56,12 +86,15 @@ def standing_back(process: GitProcess, niceness: int) -> Iterator[None]:
 class Watch:
     """Has a process stand back as soon as one piece of work of it turns out to be heavy."""
 
-    def __init__(self, process: GitProcess, niceness: int, *, time_max_ms: float = math.inf) -> None:
-        """Work is heavy after `HEAVY_MS` of processor time, or when `time_max_ms` have passed."""
+    def __init__(
+        self, process: GitProcess, niceness: int, *, crowd: ReaderCrowd | None = None, time_max_ms: float = math.inf
+    ) -> None:
+        """Work is heavy after `HEAVY_MS` of processor time, or when `time_max_ms` have passed. Its `crowd` may ask for more than `niceness`."""
         self.is_heavy = False
         """It stands back, and cannot be given its priority again."""
         self._process = process
         self._niceness = niceness
+        self._crowd = crowd
         self._time_max_ms = time_max_ms
         self._heavy_at_ms = self._started_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
@@ -90,7 +123,7 @@ class Watch:
             self._wait(max(left_ms, 1))
             return
         self.is_heavy = True
-        stand_back(self._process.pid, self._niceness)
+        stand_back(self._process.pid, max(self._niceness, 0 if self._crowd is None else self._crowd.niceness))
 
 
 def _used_ms(process: GitProcess) -> float:

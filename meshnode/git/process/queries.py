@@ -73,6 +73,7 @@ class Queries:
             deadline_ms=deadline_ms,
             stdout_bytes_max=bytes_max,
             config=config,
+            is_question=True,
         )
         stderr = done.stderr.decode(errors="replace")
         if done.returncode not in expected or has_unread(stderr):
@@ -106,6 +107,7 @@ class Queries:
             deadline_ms=deadline_ms,
             config=config,
             stdin=bool(stdin),
+            is_question=True,
         )
 
         async def chunks() -> AsyncGenerator[bytes, None]:
@@ -117,7 +119,7 @@ class Queries:
 
         async with process, aclosing(chunks()) as output:
             process.feed(stdin)
-            with standing_back(process, niceness):
+            with standing_back(process, niceness, self._commands.readers):
                 yield output
 
     async def stream(

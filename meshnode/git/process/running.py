@@ -20,6 +20,7 @@ import os
 import signal
 import subprocess
 from collections.abc import Callable
+from pathlib import Path
 from types import TracebackType
 from typing import IO, Final, Self
 
@@ -117,6 +118,16 @@ class GitProcess:
     def returncode(self) -> int | None:
         """The exit code, negative for a signal, None while it runs."""
         return self._exited.result() if self._exited.done() else None
+
+    @property
+    def is_at_work(self) -> bool:
+        """Whether it wants the processor just now, or somebody waits for what its threads and children make. It is not reaped yet."""
+        if self._reading is not None:
+            return True
+        try:
+            return Path(f"/proc/{self.pid}/stat").read_bytes().rpartition(b") ")[2].startswith(b"R")
+        except OSError:
+            return False
 
     @property
     def stderr_tail(self) -> str:

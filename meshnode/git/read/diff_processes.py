@@ -122,9 +122,10 @@ class DiffProcesses:
             differ.ask(question, self._deadline_ms, self.heavy_ms)
         self._working.add(differ)
         try:
-            while not differ.is_over:
-                if chunk := await differ.more():
-                    yield chunk
+            with self._commands.readers.one_more():
+                while not differ.is_over:
+                    if chunk := await differ.more():
+                        yield chunk
         finally:
             self._working.remove(differ)
             differ.rest()
@@ -156,8 +157,10 @@ class DiffProcesses:
             environment=_ENVIRONMENT,
             deadline_ms=LIFETIME_MS,
             buffer_bytes=piece_bytes,
+            is_question=True,
         )
-        return _Differ(process, path, birth_of(path), Watch(process, self._niceness), piece_bytes)
+        watch = Watch(process, self._niceness, crowd=self._commands.readers)
+        return _Differ(process, path, birth_of(path), watch, piece_bytes)
 
 
 class BegunDiff:

@@ -221,6 +221,7 @@ class _Exchange:
     def call(self, body: bytes) -> Call:
         """What the servicer is told."""
         actor, is_forwarded = actor_and_forwarding(self.caller, self._metadata)
+        self._notes.actor = actor
         self._call = Call(
             node=self._pipeline.own,
             method=self._method,

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import random
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+import pytest
+
 from meshnode.git.process.command import GitCommands
-from meshnode.git.process.priority import CROWDED_MS, HEAVY_MS, stand_back
+from meshnode.git.process.priority import CROWDED_MS, HEAVY_MS, ReaderCrowd, stand_back
 from meshnode.git.read.range_diff import NICENESS
 from meshnode.ports import DiffOptions
 from tests.adapters.git.process.test_command import shell
@@ -35,6 +38,26 @@ def group_priority(pid: int) -> int | None:
     return int(group.read_text().split()[-1]) if group.exists() and os.geteuid() == 0 else None
 
 
+@contextmanager
+def crowd_of(commands: GitCommands, count: int) -> Iterator[None]:
+    with ExitStack() as stack:
+        for _ in range(count):
+            stack.enter_context(commands.readers.one_more())
+        yield
+
+
+async def until_one_has(niceness: int, work: asyncio.Task) -> None:
+    """Wait until a process of `work` stands back so far, and end it."""
+    try:
+        async with asyncio.timeout(20):
+            while niceness not in {os.getpriority(os.PRIO_PROCESS, pid) for pid in children()}:
+                assert not work.done()
+                await asyncio.sleep(0)
+    finally:
+        work.cancel()
+        await asyncio.wait([work])
+
+
 async def test_process_that_stands_back_does_so_as_a_group_too() -> None:
     async with await GitCommands().open(["hash-object", "--stdin"], git_dir=None, deadline_ms=10_000) as process:
         stand_back(process.pid, 7)
@@ -55,6 +78,40 @@ async def test_what_a_process_starts_stands_back_with_it() -> None:
 async def test_a_command_that_is_run_to_its_end_stands_back_where_it_takes_long() -> None:
     until_it_does = shell('until [ "$(nice)" = 13 ]; do :; done; nice')
     assert (await GitCommands().run(until_it_does, git_dir=None, niceness=13)).stdout == b"13\n"
+
+
+async def test_nothing_is_brought_forward() -> None:
+    async with await GitCommands().open(["hash-object", "--stdin"], git_dir=None, deadline_ms=10_000) as process:
+        stand_back(process.pid, 15)
+        stand_back(process.pid, 10)
+        assert os.getpriority(os.PRIO_PROCESS, process.pid) == 15
+
+
+def test_readers_stand_back_the_further_the_more_they_are() -> None:
+    crowd, found = ReaderCrowd(), {}
+    with ExitStack() as stack:
+        for count in range(1, 501):
+            stack.enter_context(crowd.one_more())
+            found[count] = crowd.niceness
+    assert [found[count] for count in (1, 2, 4, 16, 64, 500)] == [0, 0, 3, 9, 16, 19]
+    assert crowd.niceness == 0
+
+
+@pytest.mark.parametrize("kind", ["run", "stream", "diff"])
+async def test_a_heavy_question_stands_back_as_far_as_its_crowd_says(tmp_path: Path, kind: str) -> None:
+    async def asking(disk: Disk) -> None:
+        queries, endless = disk.diffs._queries, shell("tail -f /dev/null")
+        if kind == "run":
+            await queries.run(KEY, endless, what="wait", deadline_ms=30_000)
+        elif kind == "stream":
+            await anext(queries.stream(KEY, endless, what="wait", deadline_ms=30_000))
+        else:
+            await counted(disk, heavy_content(1), heavy_content(2))
+
+    async with opened(tmp_path) as disk:
+        with crowd_of(disk.processes._commands, 20):
+            asked = asyncio.create_task(asking(disk))
+            await until_one_has(11, asked)
 
 
 async def test_heavy_diff_stands_back_and_its_process_does_not_stay(tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from meshnode.git.protocol.shared_answers import SharedAnswers
 from meshnode.git.protocol.upload_pack import UploadPackProtocol
 from meshnode.ports import RefsSnapshot
 from tests.adapters.git.conftest import Run
+from tests.adapters.git.process.test_priority import crowd_of, until_one_has
 from tests.adapters.git.processes import children
 from tests.adapters.git.sample import build_repository, git, read_snapshot
 
@@ -378,6 +379,17 @@ async def test_git_killed_from_outside_is_an_error_even_after_output(large: Path
     with pytest.raises(MeshError, match="killed"):
         async for _ in answer:
             pass
+
+
+async def test_a_long_fetch_stands_back_among_many_readers(large: Path) -> None:
+    async def stall(answer: AsyncGenerator[bytes, None]) -> None:
+        async with contextlib.aclosing(answer):
+            await anext(answer)
+            await asyncio.Event().wait()
+
+    served = Served(large)
+    with crowd_of(served.protocol._commands, 20):
+        await until_one_has(11, asyncio.create_task(stall(served.serve(stream(clone_request(large))))))
 
 
 async def test_clones_of_the_same_have_one_pack_whoever_asks(large: Path, tmp_path: Path) -> None:

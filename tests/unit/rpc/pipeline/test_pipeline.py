@@ -31,6 +31,7 @@ from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone
 from meshnode.rpc.pipeline.introspection import health_methods
 from meshnode.rpc.pipeline.method import CallerRole, Kind, methods_of
 from meshnode.rpc.pipeline.server import SERVICES
+from meshnode.telemetry.access import notes_here
 from meshnode.v1 import cluster_pb2, ref_pb2, replication_pb2, repository_pb2, transport_pb2
 from meshnode.wire.rounds import key_message
 from meshnode.wire.status import ERROR_KEY, RETRY_KEY, error_from_call
@@ -261,6 +262,20 @@ def test_an_application_that_takes_all_places_leaves_room_to_another() -> None:
             pass
         with site.admission.enter(registry.Caller("another", READER.kind, READER.role), call):
             assert site.admission.running == 5
+
+
+async def test_who_works_for_a_call_knows_whose_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
+    site, actors = Site(), []
+    view = site.reads.view
+
+    async def noting(*arguments, **named):
+        actors.append(notes_here().actor)
+        return await view(*arguments, **named)
+
+    monkeypatch.setattr(site.reads, "view", noting)
+    async with site.calling("reader") as caller:
+        await caller.call("RefService/GetDefaultBranch", BRANCH, ref_pb2.GetDefaultBranchResponse)
+    assert actors == ["app:reader"]
 
 
 async def test_calls_beyond_the_limit_are_refused_while_nodes_still_get_through() -> None:
