@@ -16,7 +16,7 @@ from meshnode.config import LimitSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.pktline import FLUSH, Marker, PacketParser, format_packet
-from meshnode.git.process.priority import ReaderCrowd
+from meshnode.git.process.priority import ProcessCrowd
 from meshnode.git.protocol.shared_answers import SharedAnswers
 from meshnode.git.protocol.upload_pack import UploadPackProtocol
 from meshnode.ports import RefsSnapshot
@@ -64,8 +64,6 @@ class _Git:
     """A git that reads its input to the end, then answers; what it was told is kept."""
 
     stderr_tail = ""
-    returncode = 0
-    """There is no process that could stand back."""
 
     def __init__(self) -> None:
         self.heard = b""
@@ -103,7 +101,7 @@ class _Commands:
     def __init__(self) -> None:
         self.git: _Git | None = None
         self.version = ""
-        self.readers = ReaderCrowd()
+        self.readers = ProcessCrowd()
 
     async def open(self, args: Sequence[str], *, environment: Mapping[str, str], **_: Any) -> _Git:
         assert args[:3] == ["upload-pack", "--strict", "--stateless-rpc"]

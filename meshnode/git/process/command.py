@@ -25,6 +25,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final
@@ -32,7 +33,7 @@ from typing import Final
 from meshnode.base.errors import NO_GIT_NOW, MeshError, Overloaded
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.process.places import RETRY_AFTER_MS, RUNS_MAX, Places
-from meshnode.git.process.priority import ReaderCrowd, standing_back
+from meshnode.git.process.priority import ProcessCrowd, standing_back
 from meshnode.git.process.running import GitProcess, OnStderr
 
 _CONFIG: Final = (
@@ -98,7 +99,8 @@ class GitCommands:
         self._runs = Places(concurrency_max, queue_max)
         self._streams = Places(streams_max, queue_max)
         self._questions = Places(streams_max, queue_max, lane_max=concurrency_max)
-        self.readers: Final = ReaderCrowd()
+        self.readers: Final = ProcessCrowd()
+        self.writers: Final = ProcessCrowd()
 
     @property
     def can_set_buffer(self) -> bool:
@@ -150,7 +152,7 @@ class GitCommands:
             process.feed(stdin)
             chunks: list[bytes] = []
             size = 0
-            with standing_back(process, niceness, self.readers if is_question else None):
+            with standing_back(process, niceness, self.readers if is_question else self.writers):
                 while chunk := await process.read():
                     size += len(chunk)
                     if size > stdout_bytes_max:
@@ -174,11 +176,13 @@ class GitCommands:
         buffer_bytes: int | None = None,
         on_stderr: OnStderr | None = None,
         is_question: bool = False,
+        crowd: ProcessCrowd | None = None,
     ) -> GitProcess:
         """Start `git <args>` with pipes; the caller owns it: `async with await commands.open(...) as process`.
 
         `stdin` False gives it an empty input, `is_bulk` False small pipes. `on_stderr` is called with each line of
         standard error. `buffer_bytes` is how much output git gathers before it writes, as far as `can_set_buffer` says.
+        It is one of `crowd` until it ends, and stands back with them.
 
         Raises:
             DeadlineExceeded: no place came free within `deadline_ms`.
@@ -192,6 +196,7 @@ class GitCommands:
             has_stdin=stdin,
             is_bulk=is_bulk,
             on_stderr=on_stderr,
+            crowd=crowd,
             launcher=() if buffer_bytes is None or self._stdbuf is None else (self._stdbuf, f"-o{buffer_bytes}"),
         )
 
@@ -205,17 +210,20 @@ class GitCommands:
         has_stdin: bool,
         is_bulk: bool,
         on_stderr: OnStderr | None = None,
+        crowd: ProcessCrowd | None = None,
         launcher: Sequence[str] = (),
     ) -> GitProcess:
         loop = asyncio.get_running_loop()
         expires_at = loop.time() + deadline_ms / 1000
         place = await places.take(_command_of(argv), expires_at)
+        until_exit = ExitStack()
+        until_exit.callback(place.leave)
         try:
             process = GitProcess(
                 self._start([*launcher, self._git, *argv], environment, has_stdin=has_stdin),
                 name=argv[0],
                 deadline_ms=max(int((expires_at - loop.time()) * 1000), 1),
-                on_exit=place.leave,
+                on_exit=until_exit.close,
                 on_stderr=on_stderr,
                 is_bulk=is_bulk,
             )
@@ -230,6 +238,8 @@ class GitCommands:
             place.leave()
             raise
         place.give_to(process)
+        if crowd is not None:
+            until_exit.enter_context(standing_back(process, 0, crowd))
         if _holds_paths(argv) and (bytes_max := self._paths_bytes_max()):
             process.limit_memory(bytes_max)
         return process

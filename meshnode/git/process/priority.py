@@ -2,7 +2,7 @@
 
     short work    as important as the node's own: somebody waits for it
     heavy work    `HEAVY_MS` of processor time later at a low priority, so that it delays nobody else's short work
-    many readers  the more, the lower: hundreds of them would leave the node no time to keep its lease
+    many at once  the more, the lower: hundreds of them would leave the node no time to keep its lease
 
 A process in a session of its own is scheduled in a group of its own where autogroups are on, as they are on most
 desktops and many servers: its priority then counts inside that group only, and the group has one as well.
@@ -30,11 +30,12 @@ CROWDED_MS: Final = 3
 """The same while others are heavy: each that joins them would else delay all short work for as long as it takes to tell."""
 LONG_MS: Final = 100
 """Time after which a process of one question is heavy whatever it used: those that it started may be at work."""
-CROWD_WEIGHT: Final = 2
-"""Heavy readers together get as much of a busy machine as so many other processes."""
+CROWD_FREE: Final = 2
+"""So many of one crowd keep their priority."""
 _STEP: Final = 1.25
 """How much less the kernel gives for each step of niceness."""
-_NICENESS_MAX: Final = 19
+_NICENESS_MAX: Final = 10
+"""A tenth of a share. With less, a push that began in a crowd would starve beside two long clones after the crowd has gone."""
 
 
 def stand_back(pid: int, niceness: int) -> None:
@@ -49,16 +50,16 @@ def stand_back(pid: int, niceness: int) -> None:
         Path(f"/proc/{pid}/autogroup").write_text(str(niceness))
 
 
-class ReaderCrowd:
-    """The processes that are at work for readers: questions and fetches."""
+class ProcessCrowd:
+    """Processes that are at work for the same end: for readers, or for writers."""
 
     def __init__(self) -> None:
         self._count = 0
 
     @property
     def niceness(self) -> int:
-        """How far one of them stands back that turns out to be heavy now."""
-        return min(round(math.log(max(self._count / CROWD_WEIGHT, 1), _STEP)), _NICENESS_MAX)
+        """How far one of them stands back that turns out to be heavy now: by the square of their number, as those before it keep their shares."""
+        return min(round(2 * math.log(max(self._count / CROWD_FREE, 1), _STEP)), _NICENESS_MAX)
 
     @contextlib.contextmanager
     def one_more(self) -> Iterator[None]:
@@ -71,7 +72,7 @@ class ReaderCrowd:
 
 
 @contextlib.contextmanager
-def standing_back(process: GitProcess, niceness: int, crowd: ReaderCrowd | None = None) -> Iterator[None]:
+def standing_back(process: GitProcess, niceness: int, crowd: ProcessCrowd | None = None) -> Iterator[None]:
     """Have a process of one question stand back, with those it starts, where it turns out to be heavy."""
     watch = Watch(process, niceness, crowd=crowd, time_max_ms=LONG_MS)
     if niceness or crowd is not None:
@@ -87,7 +88,7 @@ class Watch:
     """Has a process stand back as soon as one piece of work of it turns out to be heavy."""
 
     def __init__(
-        self, process: GitProcess, niceness: int, *, crowd: ReaderCrowd | None = None, time_max_ms: float = math.inf
+        self, process: GitProcess, niceness: int, *, crowd: ProcessCrowd | None = None, time_max_ms: float = math.inf
     ) -> None:
         """Work is heavy after `HEAVY_MS` of processor time, or when `time_max_ms` have passed. Its `crowd` may ask for more than `niceness`."""
         self.is_heavy = False

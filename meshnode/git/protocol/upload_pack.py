@@ -31,7 +31,6 @@ from meshnode.git.disk.files import on_disk
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import failure_of
 from meshnode.git.process.pktline import Marker, PacketReader
-from meshnode.git.process.priority import standing_back
 from meshnode.git.process.running import GitProcess
 from meshnode.git.protocol.advertisement import format_upload_advertisement
 from meshnode.git.protocol.fetch_request import (
@@ -173,9 +172,9 @@ class UploadPackProtocol:
             environment={"GIT_PROTOCOL": f"version={version}"},
             deadline_ms=self._limits.fetch_ms_max,
             config=_config_of(request),
+            crowd=self._commands.readers,
         )
-        async with process, contextlib.AsyncExitStack() as stack:
-            stack.enter_context(standing_back(process, 0, self._commands.readers))
+        async with process:
             # Owned by this generator: it ends before the process is left.
             pump = asyncio.create_task(_pump(process, request, check))
             try:

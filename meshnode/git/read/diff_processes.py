@@ -122,10 +122,9 @@ class DiffProcesses:
             differ.ask(question, self._deadline_ms, self.heavy_ms)
         self._working.add(differ)
         try:
-            with self._commands.readers.one_more():
-                while not differ.is_over:
-                    if chunk := await differ.more():
-                        yield chunk
+            while not differ.is_over:
+                if chunk := await differ.more():
+                    yield chunk
         finally:
             self._working.remove(differ)
             differ.rest()
@@ -159,8 +158,7 @@ class DiffProcesses:
             buffer_bytes=piece_bytes,
             is_question=True,
         )
-        watch = Watch(process, self._niceness, crowd=self._commands.readers)
-        return _Differ(process, path, birth_of(path), watch, piece_bytes)
+        return _Differ(process, path, birth_of(path), Watch(process, self._niceness), piece_bytes)
 
 
 class BegunDiff:

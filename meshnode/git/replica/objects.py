@@ -96,6 +96,7 @@ class GitPackStore:
                     environment=environment,
                     deadline_ms=PACK_DEADLINE_MS,
                     config=("core.fsync=pack,pack-metadata", "pack.writeReverseIndex=false", memory_setting(push)),
+                    crowd=self._commands.writers,
                 )
         except BaseException:
             await quarantine.remove()

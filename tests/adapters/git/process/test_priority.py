@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from meshnode.git.process.command import GitCommands
-from meshnode.git.process.priority import CROWDED_MS, HEAVY_MS, ReaderCrowd, stand_back
+from meshnode.git.process.priority import CROWDED_MS, HEAVY_MS, ProcessCrowd, stand_back
 from meshnode.git.read.range_diff import NICENESS
 from meshnode.ports import DiffOptions
 from tests.adapters.git.process.test_command import shell
@@ -39,10 +39,11 @@ def group_priority(pid: int) -> int | None:
 
 
 @contextmanager
-def crowd_of(commands: GitCommands, count: int) -> Iterator[None]:
+def crowded(crowd: ProcessCrowd) -> Iterator[None]:
+    """The next one stands back by 6."""
     with ExitStack() as stack:
-        for _ in range(count):
-            stack.enter_context(commands.readers.one_more())
+        for _ in range(3):
+            stack.enter_context(crowd.one_more())
         yield
 
 
@@ -88,30 +89,37 @@ async def test_nothing_is_brought_forward() -> None:
 
 
 def test_readers_stand_back_the_further_the_more_they_are() -> None:
-    crowd, found = ReaderCrowd(), {}
+    crowd, found = ProcessCrowd(), {}
     with ExitStack() as stack:
         for count in range(1, 501):
             stack.enter_context(crowd.one_more())
             found[count] = crowd.niceness
-    assert [found[count] for count in (1, 2, 4, 16, 64, 500)] == [0, 0, 3, 9, 16, 19]
+    assert [found[count] for count in (1, 2, 3, 4, 6, 500)] == [0, 0, 4, 6, 10, 10]
     assert crowd.niceness == 0
 
 
-@pytest.mark.parametrize("kind", ["run", "stream", "diff"])
+@pytest.mark.parametrize("kind", ["run", "stream"])
 async def test_a_heavy_question_stands_back_as_far_as_its_crowd_says(tmp_path: Path, kind: str) -> None:
     async def asking(disk: Disk) -> None:
         queries, endless = disk.diffs._queries, shell("tail -f /dev/null")
         if kind == "run":
             await queries.run(KEY, endless, what="wait", deadline_ms=30_000)
-        elif kind == "stream":
-            await anext(queries.stream(KEY, endless, what="wait", deadline_ms=30_000))
         else:
-            await counted(disk, heavy_content(1), heavy_content(2))
+            await anext(queries.stream(KEY, endless, what="wait", deadline_ms=30_000))
 
     async with opened(tmp_path) as disk:
-        with crowd_of(disk.processes._commands, 20):
+        with crowded(disk.processes._commands.readers):
             asked = asyncio.create_task(asking(disk))
-            await until_one_has(11, asked)
+            await until_one_has(6, asked)
+
+
+async def test_a_process_is_one_of_its_crowd_until_it_ends_and_readers_hold_no_write_back() -> None:
+    commands = GitCommands()
+    with crowded(commands.writers), crowded(commands.readers), crowded(commands.readers):
+        async with await commands.open(shell("cat"), git_dir=None, deadline_ms=30_000, crowd=commands.writers):
+            assert commands.writers.niceness == 6
+        assert commands.writers.niceness == 4
+        await until_one_has(6, asyncio.create_task(commands.run(shell("tail -f /dev/null"), git_dir=None)))
 
 
 async def test_heavy_diff_stands_back_and_its_process_does_not_stay(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from meshnode.git.protocol.shared_answers import SharedAnswers
 from meshnode.git.protocol.upload_pack import UploadPackProtocol
 from meshnode.ports import RefsSnapshot
 from tests.adapters.git.conftest import Run
-from tests.adapters.git.process.test_priority import crowd_of, until_one_has
+from tests.adapters.git.process.test_priority import crowded, until_one_has
 from tests.adapters.git.processes import children
 from tests.adapters.git.sample import build_repository, git, read_snapshot
 
@@ -388,8 +388,8 @@ async def test_a_long_fetch_stands_back_among_many_readers(large: Path) -> None:
             await asyncio.Event().wait()
 
     served = Served(large)
-    with crowd_of(served.protocol._commands, 20):
-        await until_one_has(11, asyncio.create_task(stall(served.serve(stream(clone_request(large))))))
+    with crowded(served.protocol._commands.readers):
+        await until_one_has(6, asyncio.create_task(stall(served.serve(stream(clone_request(large))))))
 
 
 async def test_clones_of_the_same_have_one_pack_whoever_asks(large: Path, tmp_path: Path) -> None:

@@ -18,6 +18,7 @@ from meshnode.git.replica.ingest import pack_refusal
 from meshnode.git.replica.packs import open_pack
 from meshnode.git.replica.stores import Stores
 from meshnode.ports import PackFix
+from tests.adapters.git.process.test_priority import crowded, until_one_has
 from tests.contract.replica_fixtures import (
     FORK,
     KEY,
@@ -423,3 +424,18 @@ async def test_a_cancelled_ingest_leaves_nothing(git_disk: GitTestDisk) -> None:
     with pytest.raises(asyncio.CancelledError):
         await task
     assert incoming(git_disk) == []
+
+
+async def test_git_stands_back_where_it_takes_in_one_pack_of_many(git_disk: GitTestDisk) -> None:
+    stores = git_disk.open()
+    await created(stores)
+
+    async def take_in() -> None:
+        arriving = await stores.packs.open_ingest(KEY, ROUND, "sha1")
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await arriving.close()
+
+    with crowded(stores.packs._commands.writers):
+        await until_one_has(6, asyncio.create_task(take_in()))

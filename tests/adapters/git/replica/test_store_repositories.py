@@ -7,7 +7,7 @@ import itertools
 import os
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -384,53 +384,13 @@ class CountingCommands(GitCommands):
         super().__init__()
         self.names: list[str] = []
 
-    async def run(
-        self,
-        args: Sequence[str],
-        *,
-        git_dir: Path | None,
-        stdin: bytes = b"",
-        environment: Mapping[str, str] | None = None,
-        deadline_ms: int = 60_000,
-        stdout_bytes_max: int = 64 << 20,
-        config: Sequence[str] = (),
-    ) -> Completed:
+    async def run(self, args: Sequence[str], **named) -> Completed:
         self.names.append(args[0])
-        return await super().run(
-            args,
-            git_dir=git_dir,
-            stdin=stdin,
-            environment=environment or {},
-            deadline_ms=deadline_ms,
-            stdout_bytes_max=stdout_bytes_max,
-            config=config,
-        )
+        return await super().run(args, **named)
 
-    async def open(
-        self,
-        args: Sequence[str],
-        *,
-        git_dir: Path | None,
-        environment: Mapping[str, str] | None = None,
-        deadline_ms: int,
-        config: Sequence[str] = (),
-        stdin: bool = True,
-        is_bulk: bool = True,
-        niceness: int = 0,
-        on_stderr: object = None,
-    ) -> GitProcess:
+    async def open(self, args: Sequence[str], **named) -> GitProcess:
         self.names.append(args[0])
-        assert on_stderr is None
-        assert niceness == 0
-        return await super().open(
-            args,
-            git_dir=git_dir,
-            environment=environment or {},
-            deadline_ms=deadline_ms,
-            config=config,
-            stdin=stdin,
-            is_bulk=is_bulk,
-        )
+        return await super().open(args, **named)
 
 
 @pytest.mark.parametrize("way", ["round", "repair"])
