@@ -98,7 +98,8 @@ class GitCommands:
         self._inherited: tuple[int, ...] = ()
         self._runs = Places(concurrency_max, queue_max)
         self._streams = Places(streams_max, queue_max)
-        self._questions = Places(streams_max, queue_max, lane_max=concurrency_max)
+        self._question_runs = Places(streams_max, queue_max, lane_max=concurrency_max)
+        self._question_streams = Places(streams_max, queue_max, lane_max=concurrency_max)
         self.readers: Final = ProcessCrowd()
         self.writers: Final = ProcessCrowd()
 
@@ -141,7 +142,7 @@ class GitCommands:
             Hindered: it was killed from outside, or the machine had too little for it. TooLarge: it needs more than `paths_bytes_max`.
         """
         process = await self._spawn(
-            self._questions if is_question else self._runs,
+            self._question_runs if is_question else self._runs,
             args,
             environment=self._environment(git_dir, environment, config),
             deadline_ms=deadline_ms,
@@ -189,7 +190,7 @@ class GitCommands:
             Overloaded: too many wait already, or the machine is out of processes.
         """
         return await self._spawn(
-            self._questions if is_question else self._streams,
+            self._question_streams if is_question else self._streams,
             args,
             environment=self._environment(git_dir, environment, config),
             deadline_ms=deadline_ms,

@@ -186,11 +186,16 @@ class Queries:
     async def digest(
         self, key: ReplicaKey, args: Sequence[str], data: AsyncIterator[bytes], *, what: str, deadline_ms: int
     ) -> bytes:
-        """The short output of a command that reads `data` to its end; raises as `run`, and what `data` raises."""
+        """The short output of a command that reads `data` to its end; raises as `run`, and what `data` raises.
+
+        It has a place among those of writes, as the question that gives `data` needs one of the others: so not while that waits.
+        """
         path = self._layout.repository(key)
+        first = await anext(data, b"")
         process = await self._commands.open(args, git_dir=path, environment=PLAIN, deadline_ms=deadline_ms)
         async with process:
             try:
+                await process.write(first)
                 async for chunk in data:
                     await process.write(chunk)
             except BrokenPipeError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 
@@ -87,6 +88,25 @@ async def test_a_question_whose_reader_stalls_keeps_no_other_waiting() -> None:
     commands = GitCommands(concurrency_max=1)
     async with await ask(commands, shell("yes")) as first, await ask(commands, shell("yes")) as second:
         assert await first.read(2) == await second.read(2) == b"y\n"
+
+
+async def test_readers_who_stall_in_all_places_keep_no_short_question_waiting() -> None:
+    commands = GitCommands(streams_max=1, queue_max=0)
+    async with await ask(commands, shell("yes")):
+        assert (await commands.run(["version"], git_dir=None, is_question=True)).returncode == 0
+
+
+async def test_what_digests_an_answer_takes_no_place_while_that_waits(tmp_path: Path) -> None:
+    commands = GitCommands(streams_max=1, queue_max=0)
+
+    async def late() -> AsyncIterator[bytes]:
+        await (await commands.open(["version"], git_dir=None, deadline_ms=30_000)).kill()
+        yield b"te"
+        yield b"xt"
+
+    async with opened(tmp_path) as disk:
+        said = await Queries(commands, Layout(tmp_path)).digest(KEY, WAITING, late(), what="hash", deadline_ms=30_000)
+        assert said.decode().strip() == disk.blob(b"text")
 
 
 async def test_a_question_that_finds_no_place_leaves_its_lane() -> None:
