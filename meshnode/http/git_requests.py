@@ -35,7 +35,7 @@ from meshnode.http.request_body import RequestBody
 from meshnode.http.status import Refused, answer_of
 from meshnode.http.target import Step, Target, parse_consistency, parse_protocol_version, parse_target
 from meshnode.ports import GitService, Transport, TransportReply, TransportRequest
-from meshnode.telemetry.access import AccessLog, taking_notes
+from meshnode.telemetry.access import AccessLog, notes_here, taking_notes
 from meshnode.telemetry.logs import bound, logger
 from meshnode.telemetry.metrics import Metrics
 
@@ -106,7 +106,7 @@ class GitRequests:
         visitor = await self._gate.admit(
             authorization, target.name, target.service, is_from_elsewhere=is_from_elsewhere(request)
         )
-        line.actor = visitor.name
+        line.actor = notes_here().actor = visitor.name
         wanted = TransportRequest(
             name=target.name,
             actor=line.actor,

@@ -195,7 +195,7 @@ class RequestNotes:
     """What those who work for a request have to say of it, however deep below the servers they are."""
 
     actor: str = ""
-    """Who asks, where it is a call."""
+    """Who asks, or for whom another node does."""
     git_ms: float = 0.0
     """Time of its git processes."""
     store_ms: float = 0.0

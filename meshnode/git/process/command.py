@@ -32,6 +32,7 @@ from typing import Final
 
 from meshnode.base.errors import NO_GIT_NOW, MeshError, Overloaded
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.git.process.input_turns import InputTurns
 from meshnode.git.process.places import RETRY_AFTER_MS, RUNS_MAX, Places
 from meshnode.git.process.priority import ProcessCrowd, standing_back
 from meshnode.git.process.running import GitProcess, OnStderr
@@ -102,6 +103,7 @@ class GitCommands:
         self._question_streams = Places(streams_max, queue_max, lane_max=concurrency_max)
         self.readers: Final = ProcessCrowd()
         self.writers: Final = ProcessCrowd()
+        self.input_turns: Final = InputTurns()
 
     @property
     def can_set_buffer(self) -> bool:

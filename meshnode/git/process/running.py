@@ -19,6 +19,7 @@ import fcntl
 import os
 import signal
 import subprocess
+import termios
 from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
@@ -128,6 +129,11 @@ class GitProcess:
             return Path(f"/proc/{self.pid}/stat").read_bytes().rpartition(b") ")[2].startswith(b"R")
         except OSError:
             return False
+
+    @property
+    def has_unread_input(self) -> bool:
+        """Whether something that was written lies in the pipe, which is open."""
+        return self._stdin_fd >= 0 and any(fcntl.ioctl(self._stdin_fd, termios.FIONREAD, bytes(4)))
 
     @property
     def stderr_tail(self) -> str:

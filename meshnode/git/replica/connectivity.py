@@ -159,6 +159,7 @@ class Connectivity:
             environment=self.environment,
             deadline_ms=CHECK_MS,
             stdin=bool(stdin),
+            crowd=self.commands.writers,
         )
         async with process:
             process.feed("".join(f"{line}\n" for line in stdin).encode())

@@ -33,6 +33,7 @@ from meshnode.config import PushSettings
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk
 from meshnode.git.process.command import GitCommands
+from meshnode.git.process.input_turns import InputInTurns
 from meshnode.git.process.running import PIPE_BYTES, GitProcess
 from meshnode.git.protocol.fork_boundary import ForkBoundary
 from meshnode.git.replica.connectivity import Connectivity, NewPack, not_a_commit
@@ -98,6 +99,7 @@ class GitIngest:
         self._quarantine = quarantine
         self._read = read
         self._process = process
+        self._input = InputInTurns(commands.input_turns, process)
         self._bytes_max = push.pack_bytes_max
         self._gate = PackGate(push, HASH_BYTES[quarantine.object_format]) if sender is Sender.USER else None
         self._are_links_checked = push.is_fsck_objects and not is_cut_off
@@ -131,7 +133,7 @@ class GitIngest:
         if self._gate is not None and not (chunk := self._gate.admit(chunk)):
             return
         try:
-            await self._process.write(chunk)
+            await self._input.write(chunk)
         except BrokenPipeError as error:
             await self._process.wait()
             raise self._refusal() from error

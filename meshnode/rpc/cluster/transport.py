@@ -19,6 +19,7 @@ from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.ports import Transport, TransportReply, TransportRequest
 from meshnode.rpc.cluster.small_packs import SmallPackLeads
 from meshnode.rpc.pipeline.call import Answer, Call, first_message
+from meshnode.telemetry.access import notes_here
 from meshnode.v1 import transport_pb2
 from meshnode.wire.reads import position_message
 from meshnode.wire.transport import CHUNK_BYTES_MAX, request_of, service_of
@@ -95,7 +96,7 @@ def _request(header: transport_pb2.TransportHeader, call: Call) -> TransportRequ
     request = request_of(header, caller=call.actor, is_from_node=call.is_from_node)
     request = replace(request, subjects=call.subjects)
     call.facts["repository"] = request.name
-    call.actor = request.actor
+    call.actor = notes_here().actor = request.actor
     call.is_forwarded = request.is_forwarded
     return request
 

@@ -25,6 +25,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.http.bounds import HttpBounds
 from meshnode.http.server import HttpServer
 from meshnode.ports import GitService, RepairProgress, ReplicaTrouble, Transport, TransportReply, TransportRequest
+from meshnode.telemetry.access import notes_here
 from meshnode.telemetry.metrics import Metrics
 
 T = TypeVar("T")
@@ -132,6 +133,8 @@ class FakeTransport:
     script: Script = echo
     refuse: Exception | None = None
     requests: list[tuple[str, TransportRequest]] = field(default_factory=list)
+    actors: list[str] = field(default_factory=list)
+    """For each request: who asks, as those learn it who work for it further down."""
     ends: list[str] = field(default_factory=list)
     """For each body: "end", or the class of what ended it."""
     replies: list[TransportReply] = field(default_factory=list)
@@ -150,6 +153,7 @@ class FakeTransport:
         self, what: str, request: TransportRequest, body: AsyncIterator[bytes], script: Script
     ) -> TransportReply:
         self.requests.append((what, request))
+        self.actors.append(notes_here().actor)
         if self.refuse is not None:
             raise self.refuse
         self.replies.append(TransportReply(generation=GENERATION, node=ANSWERING, body=self._run(script(body))))

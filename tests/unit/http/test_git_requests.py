@@ -140,6 +140,7 @@ async def test_the_request_carries_name_caller_version_and_consistency() -> None
     (_, push), (_, fetch) = transport.requests
     assert push.name == RepositoryName("demo/requests")
     assert push.actor == "dora"
+    assert transport.actors == ["dora", "dora"]
     assert push.version == 1
     assert push.consistency == Consistency(ConsistencyLevel.AT_LEAST, Generation(41))
     assert push.may_create

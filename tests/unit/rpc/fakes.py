@@ -542,6 +542,8 @@ class FakeTransport:
 
     error: MeshError | None = None
     requests: list[TransportRequest] = field(default_factory=list)
+    actors: list[str] = field(default_factory=list)
+    """For each answer: who asks, as those learn it who work for it further down."""
     received: list[bytes] = field(default_factory=list)
     begun: asyncio.Event = field(default_factory=asyncio.Event)
     ended: asyncio.Event = field(default_factory=asyncio.Event)
@@ -573,6 +575,7 @@ class FakeTransport:
         return self._reply(self._echo(body))
 
     def _reply(self, body: AsyncIterator[bytes]) -> TransportReply:
+        self.actors.append(notes_here().actor)
         return TransportReply(generation=Generation(42), node=N2, body=body, repository=KEY.repository)
 
     async def _echo(self, body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

@@ -435,6 +435,21 @@ async def test_stream_is_answered_while_it_is_sent_and_the_trailer_binds_both_en
     assert site.transport.requests[0].actor == "app:reader"
 
 
+async def test_a_push_that_a_node_hands_on_is_worked_on_as_its_users() -> None:
+    site = Site()
+
+    async def body() -> AsyncIterator[bytes]:
+        header = transport_pb2.TransportHeader(repository="project/repo", actor="ada")
+        yield transport_pb2.TransportChunk(header=header, data=b"x").SerializeToString()
+
+    async with (
+        site.calling("n2") as node,
+        node.channel.stream("/mesh.v1.TransportService/ReceivePack", body(), timeout_ms=5_000) as stream,
+    ):
+        assert [message async for message in stream]
+    assert site.transport.actors == ["ada"]
+
+
 async def test_error_in_the_middle_of_an_answer_is_signed_too() -> None:
     site = Site(transport=FakeTransport(late_error=Corrupt("damaged")))
     header = transport_pb2.TransportChunk(header=transport_pb2.TransportHeader(repository="project/repo"), data=b"x")
