@@ -20,6 +20,7 @@ from typing import Any, Final
 import uvloop
 
 from meshnode import __version__
+from meshnode.app.grpc_wakeups import take_wakeups_at_once
 from meshnode.app.huge_pages import use_huge_pages
 from meshnode.app.identity import wait_for_identity
 from meshnode.app.node import RunningNode
@@ -69,6 +70,7 @@ def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.set_threshold(*GARBAGE_AFTER)
     keep_freed_buffers()
+    take_wakeups_at_once()
 
     async def run() -> int:
         # The loop would list every generator, a dozen for each push, to close them at an end that it never comes to.
