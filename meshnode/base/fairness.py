@@ -68,9 +68,12 @@ class FairLine(Generic[T]):
         """Whether one more of the party may wait."""
         return has_room(self._total, len(self._parties.get(party, ())), most)
 
-    def append(self, party: str, item: T) -> None:
-        """Put it behind the others of its party."""
-        self._parties.setdefault(party, OrderedDict())[item] = None
+    def append(self, party: str, item: T, *, is_first: bool = False) -> None:
+        """Put it behind the others of its party, or before them."""
+        own = self._parties.setdefault(party, OrderedDict())
+        own[item] = None
+        if is_first:
+            own.move_to_end(item, last=False)
         self._total += 1
 
     def discard(self, party: str, item: T) -> None:

@@ -41,21 +41,21 @@ class Turns:
         return sum(map(self.count, self._taken))
 
     @asynccontextmanager
-    async def take(self, key: Hashable) -> AsyncIterator[None]:
+    async def take(self, key: Hashable, party: str = "", *, is_first: bool = False) -> AsyncIterator[None]:
         """Wait for a turn, and have it."""
-        end = await self.begin(key)
+        end = await self.begin(key, party, is_first=is_first)
         try:
             yield
         finally:
             end()
 
-    async def begin(self, key: Hashable, party: str = "") -> Callable[[], None]:
-        """Wait for a turn; what ends it, which is idempotent."""
+    async def begin(self, key: Hashable, party: str = "", *, is_first: bool = False) -> Callable[[], None]:
+        """Wait for a turn; what ends it, which is idempotent. One that `is_first` goes before the others of its party."""
         loop = asyncio.get_running_loop()
         if self.is_free(key):
             self._taken[key] += 1
         else:
-            await self._wait(key, party, loop.create_future())
+            await self._wait(key, party, loop.create_future(), is_first=is_first)
         is_over = False
         timer: asyncio.TimerHandle | None
 
@@ -70,9 +70,9 @@ class Turns:
         timer = None if self._turn_s is None else loop.call_later(self._turn_s, end)
         return end
 
-    async def _wait(self, key: Hashable, party: str, turn: asyncio.Future[None]) -> None:
+    async def _wait(self, key: Hashable, party: str, turn: asyncio.Future[None], *, is_first: bool) -> None:
         line = self._waiting.setdefault(key, FairLine())
-        line.append(party, turn)
+        line.append(party, turn, is_first=is_first)
         try:
             await turn
         except asyncio.CancelledError:

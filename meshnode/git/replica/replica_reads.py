@@ -6,7 +6,7 @@ import hashlib
 import logging
 import os
 from collections.abc import Coroutine, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,6 +15,7 @@ from typing import Any, Final
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, RepositoryNotFound
 from meshnode.base.ids import BEGINNING, Generation, RefName, RefsDigest, RefValue, symbolic_target
+from meshnode.base.turns import Turns
 from meshnode.config import PushSettings
 from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
@@ -25,11 +26,16 @@ from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import Inspection, RefsSnapshot, ReplicaState
+from meshnode.telemetry.access import notes_here
 
 log = logging.getLogger("meshnode.git")
 
 _SLOW_MS: Final = 3_600_000
 """Time for a walk over all objects; git/git's 841,000 take 7 s to list and a minute to check."""
+WALKS_AT_ONCE: Final = max(2, len(os.sched_getaffinity(0)))
+"""Such walks that callers have asked for: more would end no sooner, and leave the node no time to keep its lease."""
+WALK_TURN_MS: Final = 10_000
+"""One that takes longer lets the next one begin."""
 _READ_BYTES: Final = 1 << 20
 _PACKS_PER_PROCESS: Final = 100
 """Paths of one command line; far below what the system allows."""
@@ -45,6 +51,7 @@ class GitReplicaReader:
     def __init__(self, replicas: ReplicaFiles, push: PushSettings) -> None:
         self._replicas = replicas
         self._push = push
+        self._walks = Turns(at_once=WALKS_AT_ONCE, turn_ms=WALK_TURN_MS)
 
     async def snapshot(self, key: ReplicaKey) -> RefsSnapshot:
         """The references of the applied generation. Raises RepositoryNotFound, ReplicaBehind, Corrupt."""
@@ -95,7 +102,7 @@ class GitReplicaReader:
         Where the settings let any object in, only damage counts, not what objects say.
         """
         quiet = _QUIET if self._push.is_fsck_objects else _ONLY_DAMAGE
-        async with AsyncExitStack() as held:
+        async with self._turn(), AsyncExitStack() as held:
             async with self._replicas.lock(key):
                 state = await self._replicas.load_locked(key)
                 if state is None:
@@ -146,6 +153,7 @@ class GitReplicaReader:
                 git_dir=place,
                 deadline_ms=_SLOW_MS,
                 config=("pack.threads=1",),
+                is_question=True,
             )
             said = (completed.stdout + b"\n" + completed.stderr).decode(errors="replace").split("\n")
             if completed.returncode != 0:
@@ -160,6 +168,7 @@ class GitReplicaReader:
             git_dir=place,
             deadline_ms=_SLOW_MS,
             config=tuple(f"fsck.{message_id}=ignore" for message_id in self._push.fsck_ignore),
+            is_question=True,
         )
         text = (completed.stdout + b"\n" + completed.stderr).decode(errors="replace").replace(f"{place}/", "")
         lines = [" ".join(line.split()) for line in text.split("\n") if line.strip() and not line.startswith(quiet)]
@@ -177,11 +186,19 @@ class GitReplicaReader:
         refs = (snapshot or await self.snapshot(key)).refs
         await self._state(key)
         tips = await in_background(len(refs), _list_tips, refs)
+        async with self._turn():
+            return await self._digest_from(key, tips)
+
+    def _turn(self) -> AbstractAsyncContextManager[None]:
+        return self._walks.take(None, notes_here().actor)
+
+    async def _digest_from(self, key: ReplicaKey, tips: bytes) -> str:
         process = await self._replicas.commands.open(
             ["rev-list", "--objects", "--no-object-names", "--stdin"],
             git_dir=self._replicas.layout.repository(key),
             environment={"GIT_NO_REPLACE_OBJECTS": "1"},
             deadline_ms=_SLOW_MS,
+            is_question=True,
         )
         total, rest = 0, b""
         async with process:

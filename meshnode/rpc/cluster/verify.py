@@ -11,14 +11,20 @@ from typing import Final
 
 from meshnode.base.errors import DeadlineExceeded
 from meshnode.base.ids import Generation, NodeId, RepositoryName
+from meshnode.base.turns import Turns
 from meshnode.core.formats import LEVEL_FIRST
 from meshnode.core.partition import Partition
 from meshnode.core.record import Record, consistent_nodes
 from meshnode.ports import Clock, Membership, Reads, ReplicaDescription
 from meshnode.rpc.cluster.accounts import Account, Accounts
+from meshnode.telemetry.access import notes_here
 from meshnode.v1 import repository_pb2
 
 COMPARISONS_MAX: Final = 3
+AT_ONCE: Final = 16
+"""Each has every replica read its references under their lock, and walk its files."""
+TURN_MS: Final = 10_000
+"""One that takes longer lets the next one begin."""
 ANSWER_RESERVE_MS: Final = 500
 """Left of the deadline to report that a member did not answer."""
 
@@ -31,6 +37,7 @@ class Verifier:
         self._membership = membership
         self._accounts = accounts
         self._clock = clock
+        self._turns = Turns(at_once=AT_ONCE, turn_ms=TURN_MS)
 
     async def run(self, name: RepositoryName, deadline_ms: int) -> repository_pb2.VerifyResponse:
         """Compare until a comparison is good or saw one generation only, or `deadline_ms` on the monotonic clock is near.
@@ -38,6 +45,10 @@ class Verifier:
         Raises:
             RepositoryNotFound; DeadlineExceeded: no time for a single comparison.
         """
+        async with self._turns.take(None, notes_here().actor):
+            return await self._compare(name, deadline_ms)
+
+    async def _compare(self, name: RepositoryName, deadline_ms: int) -> repository_pb2.VerifyResponse:
         record = await self._reads.find(name)
         response = None
         for _ in range(COMPARISONS_MAX):

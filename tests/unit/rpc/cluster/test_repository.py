@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import asyncio
 import itertools
 from dataclasses import replace
 
@@ -18,6 +19,7 @@ from meshnode.core.formats import LEVEL_FIRST
 from meshnode.core.record import RepositoryState
 from meshnode.core.round import Round
 from meshnode.peer.memory import Links, MemoryPeers
+from meshnode.rpc.cluster import verify
 from meshnode.v1 import common_pb2, repository_pb2
 from meshnode.wire.status import error_from_call
 from tests.unit.rpc.fakes import FakeReads, FakeReplication, some_description
@@ -232,6 +234,23 @@ async def test_size_is_the_answering_replicas() -> None:
 
 
 # ---------------------------------------------------------------- verify
+
+
+async def test_only_a_few_comparisons_run_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(verify, "AT_ONCE", 1)
+    cluster = Cluster()
+    other = cluster.replications[N2]
+    other.gate = asyncio.Event()
+    request = repository_pb2.VerifyRequest(name="project/repo")
+    async with cluster.site.calling("reader") as caller:
+        calls = asyncio.gather(
+            *(caller.call("RepositoryService/Verify", request, repository_pb2.VerifyResponse) for _ in range(3))
+        )
+        await other.begun.wait()
+        await asyncio.wait([calls], timeout=0.1)
+        assert len(other.calls) == 1
+        other.gate.set()
+        assert all(answer.ok for answer in await calls)
 
 
 async def test_equal_replicas_verify_and_a_learner_may_differ() -> None:

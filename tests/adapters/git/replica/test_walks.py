@@ -1,0 +1,50 @@
+"""Walks over all objects that callers ask for take no place of a write, and only a few run at once."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from meshnode.git.process.command import GitCommands
+from meshnode.git.replica import replica_reads
+from meshnode.telemetry.access import taking_notes
+from tests.adapters.git.process.test_command import shell
+from tests.adapters.git.replica.test_absent import filled
+from tests.contract.replica_fixtures import KEY, GitTestDisk, git_disk, source
+
+__all__ = ["git_disk", "source"]
+
+
+async def test_walks_run_while_writes_have_all_their_places(git_disk: GitTestDisk) -> None:
+    await filled(git_disk)
+    commands = git_disk.commands = GitCommands(concurrency_max=1, streams_max=1, queue_max=0)
+    reader = git_disk.open().reader
+    running = asyncio.create_task(commands.run(shell("tail -f /dev/null"), git_dir=None))
+    try:
+        async with await commands.open(shell("cat"), git_dir=None, deadline_ms=30_000):
+            await asyncio.sleep(0)
+            assert await reader.fsck(KEY) == []
+            assert (await reader.inspect(KEY, is_deep=True)).problems == ()
+            assert int(await reader.object_digest(KEY), 16)
+    finally:
+        running.cancel()
+        await asyncio.wait([running])
+
+
+@pytest.mark.parametrize("walk", ["fsck", "object_digest"])
+async def test_callers_walk_by_turns(git_disk: GitTestDisk, monkeypatch: pytest.MonkeyPatch, walk: str) -> None:
+    await filled(git_disk)
+    monkeypatch.setattr(replica_reads, "WALKS_AT_ONCE", 1)
+    monkeypatch.setattr(replica_reads, "WALK_TURN_MS", 600_000)
+    reader, ended = git_disk.open().reader, []
+    await reader.snapshot(KEY)
+
+    async def ask(caller: str) -> None:
+        with taking_notes() as notes:
+            notes.actor = caller
+            await getattr(reader, walk)(KEY)
+        ended.append(caller)
+
+    await asyncio.gather(*map(ask, [*["job"] * 9, "ada"]))
+    assert ended.index("ada") == 2
