@@ -26,6 +26,7 @@ from meshnode.app.identity import wait_for_identity
 from meshnode.app.node import RunningNode
 from meshnode.app.notify import READY, STOPPING, notify
 from meshnode.auth.private_directory import find_exposure
+from meshnode.base.background import readers_pool
 from meshnode.base.errors import CatalogUnavailable, MeshError
 from meshnode.base.thread_pool import ThreadPool
 from meshnode.build_info import find_commit
@@ -76,6 +77,7 @@ def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
         # The loop would list every generator, a dozen for each push, to close them at an end that it never comes to.
         sys.set_asyncgen_hooks(firstiter=None)
         asyncio.get_running_loop().set_default_executor(ThreadPool("asyncio"))
+        readers_pool()
         return await serve()
 
     try:

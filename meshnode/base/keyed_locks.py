@@ -10,6 +10,8 @@ from collections import deque
 from collections.abc import Hashable
 from typing import TypeAlias
 
+from meshnode.base.reading import READING
+
 Held: TypeAlias = "dict[Hashable, deque[asyncio.Future[None]] | None]"
 """The keys that are held, each with those who wait for it."""
 
@@ -39,12 +41,15 @@ class Turn:
         return self._key in self._held
 
     async def __aenter__(self) -> None:
+        if (reading := READING.get()) is not None:
+            reading.locks += 1
         if self._key in self._held:
             await self._wait()
         else:
             self._held[self._key] = None
 
     async def __aexit__(self, *_: object) -> None:
+        _count_off()
         self._pass_on()
 
     async def _wait(self) -> None:
@@ -56,6 +61,7 @@ class Turn:
         try:
             await mine
         except BaseException:
+            _count_off()
             if mine.done() and not mine.cancelled():
                 self._pass_on()
             elif mine in waiting:
@@ -69,3 +75,8 @@ class Turn:
                 following.set_result(None)
                 return
         del self._held[self._key]
+
+
+def _count_off() -> None:
+    if (reading := READING.get()) is not None:
+        reading.locks -= 1

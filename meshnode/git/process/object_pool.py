@@ -16,12 +16,13 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from typing import Final
 
 from meshnode.base.errors import MeshError, NotFound, TooLarge
 from meshnode.base.ids import ObjectId
+from meshnode.base.reading import read_that_may_wait
 from meshnode.base.turns import Turns
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.layout import GitDirectories
@@ -74,7 +75,7 @@ class ObjectPool:
             return found
         unknown = list(dict.fromkeys(name for name, info in zip(names, found, strict=True) if info is None))
         answers: dict[str, ObjectInfo | None] = {}
-        async with self._turns.take(key), self._batch(source) as batch:
+        async with self._turn(key), self._batch(source) as batch:
             *portions, last = portions_of(unknown)
             for asked in portions:
                 await batch.ask(("info", name) for name in asked)
@@ -148,7 +149,7 @@ class ObjectPool:
         if None in found and room >= 0:
             times = Counter([name for name, raw in zip(names, found, strict=True) if raw is None])
             answers: dict[str, RawObject] = {}
-            async with self._turns.take(key), self._batch(source) as batch:
+            async with self._turn(key), self._batch(source) as batch:
                 for asked in portions_of(list(times)):
                     await batch.ask(("contents", name) for name in asked)
                     for name in asked:
@@ -203,6 +204,14 @@ class ObjectPool:
                 await batch.content(info.size - at)
                 batch.process.allow(LIFETIME_MS)
                 batch.is_at_rest = True
+
+    def _turn(self, key: ReplicaKey) -> AbstractAsyncContextManager[None]:
+        """Writes wait behind no flood of reads. A read that has begun goes before those that have not, so that some end in time."""
+        reading = read_that_may_wait()
+        if reading is None:
+            return self._turns.take(key)
+        has_begun, reading.has_asked_git = reading.has_asked_git, True
+        return self._turns.take(key, reading.kind, is_first=has_begun)
 
     @asynccontextmanager
     async def _batch(self, source: Source, *, is_question: bool = False) -> AsyncIterator[ObjectBatch]:

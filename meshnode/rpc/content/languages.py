@@ -8,7 +8,6 @@ Source: pygments.lexers.
 
 from __future__ import annotations
 
-import asyncio
 import fnmatch
 import re
 from collections import Counter
@@ -17,6 +16,8 @@ from functools import cache
 from typing import Final
 
 from pygments.lexers import get_all_lexers
+
+from meshnode.base.background import compute
 
 FILES_AT_ONCE: Final = 10_000
 """Held in memory; a tree may name a billion."""
@@ -72,8 +73,8 @@ async def count_languages(files: AsyncIterable[tuple[str, int]]) -> list[tuple[s
     async for file in files:
         held.append(file)
         if len(held) == FILES_AT_ONCE:
-            await asyncio.to_thread(count)
-    await asyncio.to_thread(count)
+            await compute(count)
+    await compute(count)
     return sorted(((name, size, counts[name]) for name, size in sizes.items()), key=lambda entry: (-entry[1], entry[0]))
 
 

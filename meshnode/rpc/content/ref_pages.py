@@ -17,6 +17,7 @@ from itertools import accumulate
 from typing import Final
 
 from meshnode.base.ids import SYMBOLIC, RefName
+from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey
@@ -74,14 +75,14 @@ class RefPages:
         self._kept: LruCache[ReplicaKey, EncodedRefs] = LruCache(
             refs_kept_max, weigh=lambda _, encoded: len(encoded.elements), entries_max=REPOSITORIES_KEPT_MAX
         )
-        self._encoding = asyncio.Lock()
+        self._encoding = KeyedLocks()
 
     async def of(self, key: ReplicaKey, snapshot: RefsSnapshot) -> EncodedRefs:
         """The encoded references of `snapshot`; encoding is done by one task at a time."""
         kept = self._find(key, snapshot)
         if kept is not None:
             return kept
-        async with self._encoding:
+        async with self._encoding.hold(None):
             kept = self._find(key, snapshot)
             if kept is None:
                 before = self._kept.peek(key)

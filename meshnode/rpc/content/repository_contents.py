@@ -5,13 +5,12 @@ Every answer stands on one view; long ones stream with the position in the first
 
 from __future__ import annotations
 
-import asyncio
 import fnmatch
 import re
 from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final, Protocol
 
-from meshnode.base.background import in_background
+from meshnode.base.background import compute, in_background
 from meshnode.base.errors import InvalidRequest, NotFound
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, is_zero, parse_object_id, symbolic_target
 from meshnode.base.iterators import closing
@@ -158,7 +157,7 @@ class RepositoryContents:
             return pb.FindLicenseResponse(path=path)
         (found,) = await self.objects.read(read.key, [info.oid], bytes_max=TEXT_BYTES_MAX)
         text = b"" if found is None else found.data
-        return pb.FindLicenseResponse(path=path, spdx_id=await asyncio.to_thread(guess_license, text))
+        return pb.FindLicenseResponse(path=path, spdx_id=await compute(guess_license, text))
 
     async def _root_files(self, read: ObjectRead, tree: ObjectId) -> AsyncIterator[bytes]:
         at: tuple[int, ...] | None = ()

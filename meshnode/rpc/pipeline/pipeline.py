@@ -43,6 +43,7 @@ from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone, Contex
 from meshnode.rpc.pipeline.key_search import KeySearch
 from meshnode.rpc.pipeline.method import CallerRole, Kind, Method
 from meshnode.rpc.pipeline.observer import Observer, Served
+from meshnode.rpc.pipeline.read_slices import ReadSlices
 from meshnode.rpc.pipeline.spent_tokens import SpentTokens
 from meshnode.telemetry.access import RequestNotes, taking_notes
 from meshnode.telemetry.logs import bind
@@ -87,6 +88,7 @@ class Pipeline:
     on_node: Callable[[NodeId], None]
     """Hears which node called, whatever it wants."""
     signatures: SharedSignatures = field(default_factory=SharedSignatures)
+    slices: ReadSlices = field(default_factory=ReadSlices)
 
     def unary(self, method: Method, run: Handler) -> Unary:
         """The handler of a unary method, from bytes to bytes."""
@@ -259,7 +261,9 @@ class _Exchange:
         try:
             async with asyncio.timeout(left_ms / 1000) as timeout:
                 if self._method.kind is Kind.ACCESSOR:
-                    return await work
+                    if self._method.role is CallerRole.NODE or self._method.is_introspection:
+                        return await work
+                    return await self._pipeline.slices.run(call.actor, self._method.path, work)
                 with caller_waits(left_ms / 1000):
                     return await work
         except TimeoutError as error:

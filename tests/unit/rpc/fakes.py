@@ -21,6 +21,7 @@ from meshnode.base.ids import (
     RepositoryName,
     RoundId,
 )
+from meshnode.base.reading import Reading, read_that_may_wait
 from meshnode.config import ReadSettings
 from meshnode.core.avoided import AvoidOrder
 from meshnode.core.cluster import ClusterSettings
@@ -339,6 +340,8 @@ class FakeReads:
     has_to_wait: bool = False
     damaged: list[ReplicaKey] = field(default_factory=list)
     lacks_files: bool = False
+    reading: Reading | None = None
+    """As what the last view was asked for."""
 
     def report_damage(self, key: ReplicaKey, reason: str) -> None:
         assert reason
@@ -353,6 +356,7 @@ class FakeReads:
 
     async def view(self, name: RepositoryName, consistency: Consistency) -> ReadView:
         self.asked.append(consistency)
+        self.reading = read_that_may_wait()
         if self.gate is not None:
             await self.gate.wait()
         if self.error is not None:

@@ -17,6 +17,7 @@ import pytest
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, NotFound, TooLarge
 from meshnode.base.ids import HEAD, ObjectId, PartitionId, RefName, RefValue, RepositoryId
 from meshnode.base.paths import TreePath
+from meshnode.base.reading import READING, Reading
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process import object_pool
@@ -508,3 +509,33 @@ async def test_what_git_refuses_is_told_without_its_hints_for_people_who_could_s
         assert str(refused.value.fields["complaint"]).startswith("fatal: relative path")
     finally:
         await disk.pool.close()
+
+
+async def test_a_write_and_a_read_that_has_begun_go_before_a_flood_of_new_reads(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(object_pool, "TURN_MS", 600_000)
+    monkeypatch.setattr(object_pool, "AT_ONCE", 1)
+    ended: list[int | str] = []
+
+    async def ask(name: int | str, times: int) -> None:
+        if name != "write":
+            READING.set(Reading("job", "List"))
+        for _ in range(times):
+            await asyncio.sleep(0)
+            await disk.pool.look_up(KEY, ["1" * 40])
+        ended.append(name)
+
+    ask_git = object_pool.ObjectBatch.ask
+
+    async def ask_and_let_others_go(batch, commands) -> None:
+        await ask_git(batch, commands)
+        ended.append("asked")
+        for _ in range(3):
+            await asyncio.sleep(0)
+
+    monkeypatch.setattr(object_pool.ObjectBatch, "ask", ask_and_let_others_go)
+    async with opened(tmp_path) as disk:
+        await asyncio.gather(*(ask(number, 3) for number in range(30)), ask("write", 1))
+    assert ended.index("write") < 5
+    assert ended.index(0) < 10

@@ -167,6 +167,14 @@ async def test_each_role_may_call_what_the_proto_says_and_nothing_else(caller_na
             assert is_forbidden is (ranks[caller_name] < needed[method.role]), (method.path, code)
 
 
+async def test_a_read_runs_in_slices_as_its_callers() -> None:
+    site = Site()
+    async with site.calling("reader") as caller:
+        await caller.call("RefService/GetDefaultBranch", BRANCH, ref_pb2.GetDefaultBranchResponse)
+    assert site.reads.reading is not None
+    assert site.reads.reading.kind == "/mesh.v1.RefService/GetDefaultBranch app:reader"
+
+
 async def test_token_of_a_write_is_good_once_and_of_a_read_again_and_again() -> None:
     site = Site()
     async with site.serving():
