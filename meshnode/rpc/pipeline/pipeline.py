@@ -15,6 +15,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import field
+from functools import partial
 from typing import Any, Final, Protocol, TypeVar
 
 import grpc
@@ -43,7 +44,7 @@ from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone, Contex
 from meshnode.rpc.pipeline.key_search import KeySearch
 from meshnode.rpc.pipeline.method import CallerRole, Kind, Method
 from meshnode.rpc.pipeline.observer import Observer, Served
-from meshnode.rpc.pipeline.read_slices import ReadSlices
+from meshnode.rpc.pipeline.slices import Slices
 from meshnode.rpc.pipeline.spent_tokens import SpentTokens
 from meshnode.telemetry.access import RequestNotes, taking_notes
 from meshnode.telemetry.logs import bind
@@ -88,7 +89,7 @@ class Pipeline:
     on_node: Callable[[NodeId], None]
     """Hears which node called, whatever it wants."""
     signatures: SharedSignatures = field(default_factory=SharedSignatures)
-    slices: ReadSlices = field(default_factory=ReadSlices)
+    slices: Slices = field(default_factory=Slices)
 
     def unary(self, method: Method, run: Handler) -> Unary:
         """The handler of a unary method, from bytes to bytes."""
@@ -176,6 +177,11 @@ class _Exchange:
         return None if self._verified is None else self._verified.caller
 
     @property
+    def _may_wait(self) -> bool:
+        """Whether it may wait for a slice of the loop: not so what holds the cluster together."""
+        return self._method.role is not CallerRole.NODE and not self._method.is_introspection
+
+    @property
     def _caller_name(self) -> str:
         return "" if self._verified is None else self._verified.caller.issuer
 
@@ -261,9 +267,8 @@ class _Exchange:
         try:
             async with asyncio.timeout(left_ms / 1000) as timeout:
                 if self._method.kind is Kind.ACCESSOR:
-                    if self._method.role is CallerRole.NODE or self._method.is_introspection:
-                        return await work
-                    return await self._pipeline.slices.run(call.actor, self._method.path, work)
+                    slices = self._pipeline.slices
+                    return await (slices.run(call.actor, self._method.path, work) if self._may_wait else work)
                 with caller_waits(left_ms / 1000):
                     return await work
         except TimeoutError as error:
@@ -315,7 +320,7 @@ class _Exchange:
         trailing = list(status.trailing)
         if self._verified is not None:
             shared = await self._share(self._verified) if status is OK else None
-            trailing.append((RESPONSE_METADATA, shared or self._sign(self._verified, status)))
+            trailing.append((RESPONSE_METADATA, shared or await self._vouch(self._verified, status)))
         if status is OK:
             self._context.set_trailing_metadata(tuple(trailing))
         else:
@@ -331,10 +336,16 @@ class _Exchange:
         shared = await pipeline.signatures.token(verified.caller.issuer, answer, pipeline.signer.shared_token)
         return None if shared is None else shared[0]
 
+    async def _vouch(self, verified: VerifiedRequest, status: Status) -> str:
+        """One round may end hundreds of calls, and an RSA signature takes a millisecond or two."""
+        if verified.session is not None and status is OK:
+            return verified.session.seal_answer(verified.jti, self.messages.response)
+        if not self._may_wait:
+            return self._sign(verified, status)
+        return await self._pipeline.slices.do(verified.caller.issuer, partial(self._sign, verified, status))
+
     def _sign(self, verified: VerifiedRequest, status: Status) -> str:
         request, response = self.messages.request, self.messages.response
-        if verified.session is not None and status is OK:
-            return verified.session.seal_answer(verified.jti, response)
         return self._pipeline.signer.response_token(
             audience=verified.caller.issuer,
             in_reply_to=verified.jti,

@@ -31,6 +31,7 @@ from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone
 from meshnode.rpc.pipeline.introspection import health_methods
 from meshnode.rpc.pipeline.method import CallerRole, Kind, methods_of
 from meshnode.rpc.pipeline.server import SERVICES
+from meshnode.rpc.pipeline.slices import Slices
 from meshnode.telemetry.access import notes_here
 from meshnode.v1 import cluster_pb2, ref_pb2, replication_pb2, repository_pb2, transport_pb2
 from meshnode.wire.rounds import key_message
@@ -173,6 +174,20 @@ async def test_a_read_runs_in_slices_as_its_callers() -> None:
         await caller.call("RefService/GetDefaultBranch", BRANCH, ref_pb2.GetDefaultBranchResponse)
     assert site.reads.reading is not None
     assert site.reads.reading.kind == "/mesh.v1.RefService/GetDefaultBranch app:reader"
+
+
+async def test_the_answer_to_a_write_is_signed_in_a_slice(monkeypatch: pytest.MonkeyPatch) -> None:
+    callers, do = [], Slices.do
+
+    async def noted(slices: Slices, caller: str, work):
+        callers.append(caller)
+        return await do(slices, caller, work)
+
+    monkeypatch.setattr(Slices, "do", noted)
+    async with Site().calling("reader") as caller:
+        with pytest.raises(CallFailed):
+            await caller.call("RefService/SetDefaultBranch", SET_BRANCH, ref_pb2.SetDefaultBranchResponse)
+    assert callers == ["app:reader"]
 
 
 async def test_token_of_a_write_is_good_once_and_of_a_read_again_and_again() -> None:

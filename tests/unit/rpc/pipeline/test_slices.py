@@ -6,14 +6,15 @@ import asyncio
 import threading
 from collections import Counter
 from collections.abc import AsyncIterator
+from functools import partial
 
 import pytest
 
 from meshnode.base.background import READER_THREADS, compute
 from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.base.reading import read_that_may_wait
-from meshnode.rpc.pipeline import read_slices
-from meshnode.rpc.pipeline.read_slices import LONG_S, SLICE_S, ReadSlices
+from meshnode.rpc.pipeline import slices
+from meshnode.rpc.pipeline.slices import LONG_S, SLICE_S, Slices
 
 STEP_S = SLICE_S / 3.5
 """The fourth step of a pass uses up its slice."""
@@ -23,7 +24,7 @@ class Loop:
     """Counts passes; its clock is moved by work alone."""
 
     def __init__(self) -> None:
-        self.slices = ReadSlices()
+        self.slices = Slices()
         self.now_s = 0.0
         self.passes = 0
         self.others_s = 0.0
@@ -58,7 +59,7 @@ class Loop:
 @pytest.fixture
 async def loop(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Loop]:
     loop = Loop()
-    monkeypatch.setattr(read_slices, "perf_counter", lambda: loop.now_s)
+    monkeypatch.setattr(slices, "perf_counter", lambda: loop.now_s)
     turning = asyncio.create_task(loop.turn())
     yield loop
     turning.cancel()
@@ -72,6 +73,18 @@ async def test_a_flood_has_a_slice_of_each_pass_fills_it_and_ends_in_the_order_i
     assert loop.ended.index("0") < 5
     first_end = max(at for name, at in loop.steps if name == "0")
     assert len({name for name, at in loop.steps if at <= first_end}) < 20
+
+
+async def test_single_steps_that_all_are_due_at_once_are_spread_over_passes_in_their_order(loop: Loop) -> None:
+    def sign(name: str) -> str:
+        loop.now_s += STEP_S
+        loop.steps.append((name, loop.passes))
+        return name
+
+    names = [str(number) for number in range(100)]
+    assert await asyncio.gather(*(loop.slices.do("job", partial(sign, name)) for name in names)) == names
+    assert [name for name, _ in loop.steps] == names
+    assert max(loop.steps_by_pass()) == 4
 
 
 async def test_after_a_flood_a_read_waits_for_nothing(loop: Loop) -> None:

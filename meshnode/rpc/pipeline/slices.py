@@ -1,10 +1,10 @@
-"""Keeps each pass of the event loop short, however many reads compute on it.
+"""Keeps each pass of the event loop short, however many reads compute on it and however many answers are to be signed.
 
     a read could go on -> is the slice used up, or do others wait? -> no: it does, and its time is counted
                                                                    -> yes: it waits for a later pass
 
 A push takes dozens of passes, a renewal of the lease several. Where hundreds of reads each parse for some milliseconds
-in every pass, that is many seconds. Writes never wait here; reads have at least half of the loop's time.
+in every pass, that is many seconds. Of a write only the signature of its answer waits here. Those who wait have at least half of the loop's time.
 
 Kinds of reads alternate: one caller's, of one method. Of each kind the oldest goes first: if all advanced side by side, each would
 hold a process and its half-made answer, and all would miss their deadlines together.
@@ -18,7 +18,7 @@ import asyncio
 import heapq
 import types
 from collections import OrderedDict
-from collections.abc import Awaitable, Generator
+from collections.abc import Awaitable, Callable, Generator
 from itertools import count
 from time import perf_counter
 from typing import Any, Final, TypeVar
@@ -28,7 +28,7 @@ from meshnode.base.reading import READING, Reading
 T = TypeVar("T")
 
 SLICE_S: Final = 0.01
-"""Time of all reads in one pass; a step that has begun is not cut short."""
+"""Time of all of them in one pass; a step that has begun is not cut short."""
 LONG_S: Final = 0.5
 """A read that has had so much time of the loop counts as the newest again."""
 
@@ -53,8 +53,8 @@ class _Line:
         return turn
 
 
-class ReadSlices:
-    """Those of one loop. As many wait at most as `admission.py` lets in."""
+class Slices:
+    """Those of one loop. As many wait at most as `intake.py` lets in."""
 
     def __init__(self) -> None:
         self._line = _Line()
@@ -75,6 +75,16 @@ class ReadSlices:
         finally:
             reading.is_over = True
             READING.reset(token)
+
+    async def do(self, caller: str, work: Callable[[], T]) -> T:
+        """Do one step of computing in a slice."""
+        if self._calls or self._spent_s >= self._slice_s:
+            await self._wait(caller, next(self._numbers))
+        began_s = perf_counter()
+        try:
+            return work()
+        finally:
+            self._spent_s += perf_counter() - began_s
 
     @types.coroutine
     def _step_through(self, read: Awaitable[T], reading: Reading) -> Generator[Any, None, T]:
