@@ -37,12 +37,15 @@ class Headcount:
         self.total = 0
         self._parties: dict[str, int] = {}
 
+    def has_room(self, party: str, most: int) -> bool:
+        """Whether one more of the party may come in."""
+        return has_room(self.total, self._parties.get(party, 0), most)
+
     def enter(self, party: str, most: int) -> bool:
         """Count one more, where there is room."""
-        own = self._parties.get(party, 0)
-        if not has_room(self.total, own, most):
+        if not self.has_room(party, most):
             return False
-        self._parties[party] = own + 1
+        self._parties[party] = self._parties.get(party, 0) + 1
         self.total += 1
         return True
 
@@ -64,9 +67,13 @@ class FairLine(Generic[T]):
     def __len__(self) -> int:
         return self._total
 
+    def count(self, party: str) -> int:
+        """How many of the party wait."""
+        return len(self._parties.get(party, ()))
+
     def has_room(self, party: str, most: int) -> bool:
         """Whether one more of the party may wait."""
-        return has_room(self._total, len(self._parties.get(party, ())), most)
+        return has_room(self._total, self.count(party), most)
 
     def append(self, party: str, item: T, *, is_first: bool = False) -> None:
         """Put it behind the others of its party, or before them."""

@@ -8,21 +8,27 @@ broken one. And what strangers may call must not take an application's place. Wi
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from enum import Enum, auto
 from typing import Final
 
 from meshnode.auth.registry import Caller, CallerKind
 from meshnode.base.errors import Draining, Forbidden, Overloaded, Unauthenticated
-from meshnode.base.fairness import Headcount
+from meshnode.base.fairness import FairLine, Headcount
 from meshnode.core.applications import Role
 from meshnode.ports import Activity
 from meshnode.rpc.pipeline.method import CallerRole, Kind, Method
 
 CALLS_MAX: Final = 512
 """Calls of applications at once. The event loop serves about 1,700 signed calls a second (measured), so this many
-take a third of a second: beyond that, waiting helps nobody."""
+take a third of a second: more would only hold more memory."""
+WAITING_MAX: Final = 1_024
+"""Calls of applications that wait for a place. With those that run they leave other nodes half of what `intake.py` lets in."""
+WAITING_BYTES_MAX: Final = 64 << 10
+"""A call that has brought more does not wait."""
+WAIT_MS: Final = 5_000
 NODE_CALLS_MAX: Final = 2_048
 """Calls of other nodes at once; they hold prepare streams open while their coordinator collects votes."""
 
@@ -89,6 +95,7 @@ class Admission:
         }
         self._running = {crowd: Headcount() for crowd in _Crowd}
         self._working = 0
+        self._line: FairLine[asyncio.Future[None]] = FairLine()
 
     @property
     def running(self) -> int:
@@ -99,6 +106,44 @@ class Admission:
     def working(self) -> int:
         """Calls being served that a draining node would not have begun."""
         return self._working
+
+    def should_wait(self, caller: Caller | None, method: Method, size_bytes: int) -> bool:
+        """Whether a call is to `wait` before it enters: one of an application that has no place now, or whose earlier calls wait."""
+        if caller is None or _crowd_of(caller, method) is not _Crowd.APPLICATIONS:
+            return False
+        if self._has_room(caller.issuer) and not self._line.count(caller.issuer):
+            return False
+        is_leaving = self._activity.is_stopping() or self._activity.is_draining()
+        return not is_leaving and size_bytes <= WAITING_BYTES_MAX and self._line.has_room(caller.issuer, WAITING_MAX)
+
+    async def wait(self, caller: Caller, time_ms: int) -> None:
+        """Return when `enter` has a place, or after a part of the time that the call has. Callers alternate.
+
+        To wait costs nothing. A refusal costs a signature, and brings the same call again, at this node and at the others.
+        """
+        loop, party, was_called = asyncio.get_running_loop(), caller.issuer, False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(WAIT_MS, time_ms / 2) / 1_000):
+                while not (was_called and self._has_room(party)):
+                    turn = loop.create_future()
+                    self._line.append(party, turn, is_first=was_called)
+                    try:
+                        await turn
+                    except asyncio.CancelledError:
+                        self._line.discard(party, turn)
+                        if not turn.cancelled():  # it had come just now
+                            self._call_next()
+                        raise
+                    was_called = True
+
+    def _has_room(self, party: str) -> bool:
+        return self._running[_Crowd.APPLICATIONS].has_room(party, self._limits[_Crowd.APPLICATIONS])
+
+    def _call_next(self) -> None:
+        while self._line:
+            if not (turn := self._line.pop()).done():
+                turn.set_result(None)
+                return
 
     @contextmanager
     def enter(self, caller: Caller | None, method: Method) -> Iterator[None]:
@@ -114,6 +159,7 @@ class Admission:
         is_new = not method.is_introspection and method.role is not CallerRole.NODE
         is_work = is_new and not is_for_operators(method)
         if (self._activity.is_stopping() and is_new) or (self._activity.is_draining() and is_work):
+            self._call_next()  # it may have been called, and those behind it are to be told too
             raise Draining("node is draining")
         running, party = self._running[crowd], "" if caller is None else caller.issuer
         if not running.enter(party, self._limits[crowd]):
@@ -124,3 +170,5 @@ class Admission:
         finally:
             running.leave(party)
             self._working -= is_work
+            if crowd is _Crowd.APPLICATIONS:
+                self._call_next()

@@ -186,7 +186,7 @@ class _Exchange:
         return "" if self._verified is None else self._verified.caller.issuer
 
     async def authenticate(self, body: bytes | None) -> None:
-        """Check token and role. Raises Unauthenticated, Forbidden, Overloaded, CatalogUnavailable.
+        """Check token and role, and wait for a place where there is none. Raises Unauthenticated, Forbidden, Overloaded, CatalogUnavailable.
 
         A key that is not known may be one that was listed a moment ago: then the list is read once more.
         """
@@ -202,6 +202,8 @@ class _Exchange:
         verified = self._verified
         if self._method.is_replay_refused and verified is not None and verified.is_good_elsewhere(self._pipeline.own):
             await self._pipeline.spent.spend(verified.caller.issuer, verified.jti)
+        if self._pipeline.admission.should_wait(self.caller, self._method, len(body or b"")):
+            await self._pipeline.admission.wait(self.caller, self._time_ms())
 
     def _verify(self, body: bytes | None) -> None:
         """Check the token.

@@ -27,6 +27,7 @@ from meshnode.base.waits import patience_s
 from meshnode.config import AuthSettings
 from meshnode.core.applications import Role
 from meshnode.engine.ground.supervisor import Supervisor
+from meshnode.rpc.pipeline import admission
 from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone
 from meshnode.rpc.pipeline.introspection import health_methods
 from meshnode.rpc.pipeline.method import CallerRole, Kind, methods_of
@@ -301,7 +302,24 @@ async def test_who_works_for_a_call_knows_whose_it_is(monkeypatch: pytest.Monkey
     assert actors == ["app:reader"]
 
 
-async def test_calls_beyond_the_limit_are_refused_while_nodes_still_get_through() -> None:
+async def test_a_call_beyond_the_limit_is_served_when_a_place_is_free(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(admission, "WAIT_MS", 60_000)
+    gate = asyncio.Event()
+    site = Site(reads=FakeReads(gate=gate), calls_max=1)
+    async with site.calling("reader") as caller:
+        calls = asyncio.gather(
+            *(caller.call("RefService/GetDefaultBranch", BRANCH, ref_pb2.GetDefaultBranchResponse) for _ in range(2))
+        )
+        await _until(lambda: len(site.admission._line) == 1)
+        gate.set()
+        await calls
+    assert len(site.reads.asked) == 2
+
+
+async def test_calls_beyond_the_limit_are_refused_while_nodes_still_get_through(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(admission, "WAIT_MS", 10)
     gate = asyncio.Event()
     site = Site(reads=FakeReads(gate=gate), calls_max=1)
     async with site.calling("reader") as caller, site.connected("n2") as node:
