@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 from meshnode.auth.responses import MessageTrace
 from meshnode.base.errors import InvalidRequest, InvariantViolated
 from meshnode.base.iterators import closing
+from meshnode.base.reading import READING
 from meshnode.rpc.pipeline.call import Answer
 from meshnode.rpc.pipeline.method import CallerRole, Method
 from meshnode.wire.fields import check_count, may_have_too_many
@@ -147,6 +148,8 @@ class CallMessages:
             return
 
     async def _write(self, answer: Answer) -> None:
+        if (reading := READING.get()) is not None:
+            reading.has_sent = True
         async with self._sending:
             await _sent(self._context.write(self.note_answer(answer)))
 

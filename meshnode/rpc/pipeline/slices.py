@@ -4,10 +4,12 @@
                                                                    -> yes: it waits for a later pass
 
 A push takes dozens of passes, a renewal of the lease several. Where hundreds of reads each parse for some milliseconds
-in every pass, that is many seconds. Of a write only the signature of its answer waits here. Those who wait have at least half of the loop's time.
+in every pass, that is many seconds. Of a write only the signature of its answer waits here. Those who wait have at least half
+of the loop's time.
 
 Kinds of reads alternate: one caller's, of one method. Of each kind the oldest goes first: if all advanced side by side, each would
-hold a process and its half-made answer, and all would miss their deadlines together.
+hold a process and its half-made answer, and all would miss their deadlines together. A stream is the newest again after each message,
+so that a short answer waits for no long one.
 
 To a read, a wait here is as if the loop had been late: what it waited for has happened, and it may still be cancelled first.
 """
@@ -93,8 +95,8 @@ class Slices:
         thrown: BaseException | None = None
         while True:
             if (self._calls or self._spent_s >= self._slice_s) and thrown is None and not reading.locks:
-                if used_s >= LONG_S:
-                    number, used_s = next(self._numbers), 0.0
+                if used_s >= LONG_S or reading.has_sent:
+                    number, used_s, reading.has_sent = next(self._numbers), 0.0, False
                 try:
                     yield from self._wait(reading.kind, number).__await__()
                 except BaseException as error:  # noqa: BLE001 - it is the read's

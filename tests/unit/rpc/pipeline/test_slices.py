@@ -10,11 +10,14 @@ from functools import partial
 
 import pytest
 
+from meshnode.auth.tokens import MessageTrace
 from meshnode.base.background import READER_THREADS, compute
 from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.base.reading import read_that_may_wait
 from meshnode.rpc.pipeline import slices
+from meshnode.rpc.pipeline.call_messages import CallMessages
 from meshnode.rpc.pipeline.slices import LONG_S, SLICE_S, Slices
+from tests.unit.rpc.pipeline.test_admission import READ
 
 STEP_S = SLICE_S / 3.5
 """The fourth step of a pass uses up its slice."""
@@ -112,6 +115,20 @@ async def test_very_long_reads_let_later_ones_pass(loop: Loop) -> None:
     steps = round(3 * LONG_S / STEP_S)
     await asyncio.gather(*(loop.read("long", steps) for _ in range(20)), loop.read("late"))
     assert loop.ended[0] == "late"
+
+
+async def test_a_short_answer_waits_for_no_stream_of_its_kind(loop: Loop) -> None:
+    class Context:
+        async def write(self, _: bytes) -> None:
+            await loop.work("stream", 1)
+
+    async def chunks() -> AsyncIterator[bytes]:
+        for _ in range(50):
+            yield b"chunk"
+
+    streams = [CallMessages(READ, Context(), MessageTrace()).answer_but_last(chunks()) for _ in range(30)]
+    await asyncio.gather(*(loop.slices.run("job", "List", one) for one in (*streams, loop.work("short", 3))))
+    assert loop.ended.index("short") < 3 * 30
 
 
 async def test_a_read_that_waits_for_a_lock_or_holds_it_is_not_held_up(loop: Loop) -> None:
