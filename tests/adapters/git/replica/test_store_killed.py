@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -47,28 +47,8 @@ exec {git} "$@"
 class Hasty(GitCommands):
     """Gives git a moment only."""
 
-    async def run(
-        self,
-        args: Sequence[str],
-        *,
-        git_dir: Path | None,
-        stdin: bytes = b"",
-        environment: Mapping[str, str] = {},
-        deadline_ms: int = 0,
-        stdout_bytes_max: int = 64 << 20,
-        config: Sequence[str] = (),
-        niceness: int = 0,
-    ) -> Completed:
-        del deadline_ms, niceness
-        return await super().run(
-            args,
-            git_dir=git_dir,
-            stdin=stdin,
-            environment=environment,
-            deadline_ms=2_000,
-            stdout_bytes_max=stdout_bytes_max,
-            config=config,
-        )
+    async def run(self, args: Sequence[str], **options) -> Completed:
+        return await super().run(args, **options | {"deadline_ms": 2_000})
 
 
 class Dying:
