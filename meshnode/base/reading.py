@@ -12,7 +12,7 @@ from typing import Final
 class Reading:
     """One read."""
 
-    __slots__ = ("has_asked_git", "has_sent", "is_over", "kind", "locks")
+    __slots__ = ("has_asked_git", "is_over", "kind", "locks", "messages")
 
     def __init__(self, caller: str, method: str) -> None:
         self.kind: Final = f"{method} {caller}"
@@ -20,8 +20,8 @@ class Reading:
         self.locks = 0
         """How many it holds or waits for."""
         self.has_asked_git = False
-        self.has_sent = False
-        """A message of its answer went out since it last waited for its turn."""
+        self.messages = 0
+        """How many of its answer went out since it went to the end of its line."""
         self.is_over = False
         """Tasks that it has left behind work for others."""
 

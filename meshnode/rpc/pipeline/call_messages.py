@@ -149,7 +149,7 @@ class CallMessages:
 
     async def _write(self, answer: Answer) -> None:
         if (reading := READING.get()) is not None:
-            reading.has_sent = True
+            reading.messages += 1
         async with self._sending:
             await _sent(self._context.write(self.note_answer(answer)))
 

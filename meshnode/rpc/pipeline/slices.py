@@ -8,7 +8,7 @@ in every pass, that is many seconds. Of a write only the signature of its answer
 of the loop's time.
 
 Kinds of reads alternate: one caller's, of one method. Of each kind the oldest goes first: if all advanced side by side, each would
-hold a process and its half-made answer, and all would miss their deadlines together. A stream is the newest again after each message,
+hold a process and its half-made answer, and all would miss their deadlines together. A stream is the newest again after every few messages,
 so that a short answer waits for no long one.
 
 To a read, a wait here is as if the loop had been late: what it waited for has happened, and it may still be cancelled first.
@@ -33,6 +33,8 @@ SLICE_S: Final = 0.01
 """Time of all of them in one pass; a step that has begun is not cut short."""
 LONG_S: Final = 0.5
 """A read that has had so much time of the loop counts as the newest again."""
+LONG_MESSAGES: Final = 8
+"""So does one that has sent so many. After each one, files of a megabyte would all be begun at once, each with a process of its own."""
 
 
 class _Line:
@@ -95,8 +97,8 @@ class Slices:
         thrown: BaseException | None = None
         while True:
             if (self._calls or self._spent_s >= self._slice_s) and thrown is None and not reading.locks:
-                if used_s >= LONG_S or reading.has_sent:
-                    number, used_s, reading.has_sent = next(self._numbers), 0.0, False
+                if used_s >= LONG_S or reading.messages >= LONG_MESSAGES:
+                    number, used_s, reading.messages = next(self._numbers), 0.0, 0
                 try:
                     yield from self._wait(reading.kind, number).__await__()
                 except BaseException as error:  # noqa: BLE001 - it is the read's

@@ -16,7 +16,7 @@ from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.base.reading import read_that_may_wait
 from meshnode.rpc.pipeline import slices
 from meshnode.rpc.pipeline.call_messages import CallMessages
-from meshnode.rpc.pipeline.slices import LONG_S, SLICE_S, Slices
+from meshnode.rpc.pipeline.slices import LONG_MESSAGES, LONG_S, SLICE_S, Slices
 from tests.unit.rpc.pipeline.test_admission import READ
 
 STEP_S = SLICE_S / 3.5
@@ -117,18 +117,18 @@ async def test_very_long_reads_let_later_ones_pass(loop: Loop) -> None:
     assert loop.ended[0] == "late"
 
 
-async def test_a_short_answer_waits_for_no_stream_of_its_kind(loop: Loop) -> None:
+async def test_a_short_answer_waits_for_only_a_few_messages_of_each_stream_before_it(loop: Loop) -> None:
     class Context:
         async def write(self, _: bytes) -> None:
             await loop.work("stream", 1)
 
     async def chunks() -> AsyncIterator[bytes]:
-        for _ in range(50):
+        for _ in range(10 * LONG_MESSAGES):
             yield b"chunk"
 
     streams = [CallMessages(READ, Context(), MessageTrace()).answer_but_last(chunks()) for _ in range(30)]
     await asyncio.gather(*(loop.slices.run("job", "List", one) for one in (*streams, loop.work("short", 3))))
-    assert loop.ended.index("short") < 3 * 30
+    assert 30 * LONG_MESSAGES / 2 < loop.ended.index("short") < 30 * LONG_MESSAGES * 2
 
 
 async def test_a_read_that_waits_for_a_lock_or_holds_it_is_not_held_up(loop: Loop) -> None:
