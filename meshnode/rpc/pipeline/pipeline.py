@@ -169,6 +169,7 @@ class _Exchange:
         self._peer = peer_of(context.peer())
         self._request_id = request_id_of(self._metadata, "") or pipeline.entropy.new_id()
         self._started_ms = pipeline.clock.monotonic_ms()
+        self._deadline_ms = self._started_ms + self._time_ms()
         self._is_on_record = False
 
     @property
@@ -239,7 +240,7 @@ class _Exchange:
             actor=actor,
             request_id=self._request_id,
             is_forwarded=is_forwarded,
-            deadline_ms=self._started_ms + self._time_ms(),
+            deadline_ms=self._deadline_ms,
             want_rest=self.messages.want_rest,
             body=body,
             subjects=subjects_of(self.caller, self._metadata),

@@ -27,7 +27,7 @@ from meshnode.base.waits import patience_s
 from meshnode.config import AuthSettings
 from meshnode.core.applications import Role
 from meshnode.engine.ground.supervisor import Supervisor
-from meshnode.rpc.pipeline import admission
+from meshnode.rpc.pipeline import admission, pipeline
 from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone
 from meshnode.rpc.pipeline.introspection import health_methods
 from meshnode.rpc.pipeline.method import CallerRole, Kind, methods_of
@@ -314,6 +314,28 @@ async def test_a_call_beyond_the_limit_is_served_when_a_place_is_free(monkeypatc
         gate.set()
         await calls
     assert len(site.reads.asked) == 2
+
+
+async def test_the_wait_for_a_place_is_not_taken_off_a_calls_time_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    site = Site()
+
+    async def wait(*_: object) -> None:
+        left_ms[0] //= 2
+
+    left_ms = [60_000]
+    ends_ms, in_time = [], pipeline._Exchange.in_time
+
+    async def noting(exchange, call, work):
+        ends_ms.append(call.deadline_ms - exchange._started_ms)
+        return await in_time(exchange, call, work)
+
+    monkeypatch.setattr(site.admission, "should_wait", lambda *_: True)
+    monkeypatch.setattr(site.admission, "wait", wait)
+    monkeypatch.setattr(pipeline._Exchange, "in_time", noting)
+    monkeypatch.setattr(pipeline._Exchange, "_time_ms", lambda _: left_ms[0])
+    async with site.calling("reader") as caller:
+        await caller.call("RefService/GetDefaultBranch", BRANCH, ref_pb2.GetDefaultBranchResponse)
+    assert ends_ms == [60_000]
 
 
 async def test_calls_beyond_the_limit_are_refused_while_nodes_still_get_through(
