@@ -7,6 +7,7 @@ Where some of the new values are not whole and the rest is wanted, the rest is p
 beginning: what only the others lead to ends with the first try, here and at every replica.
 
 A round that another one overtakes goes that way again too, with the pack as it came: its sender need not have it any more.
+So does a pack that took long, and whose streams to the others broke meanwhile (`long_arrivals.py`).
 
 Until a round is sent, whoever runs a delivery may be cancelled and nothing is left; from then on (`is_deciding`) it
 ends by itself and must not be.
@@ -14,6 +15,7 @@ ends by itself and must not be.
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
@@ -33,6 +35,7 @@ from meshnode.engine.replica.own_faults import check_files, own_faults_first
 from meshnode.engine.write.broken_tips import find_reasons
 from meshnode.engine.write.edits import new_tips
 from meshnode.engine.write.links import Passage
+from meshnode.engine.write.long_arrivals import CutOff, await_quorum
 from meshnode.engine.write.ref_policy import check_input_size
 from meshnode.engine.write.shared_rounds import (
     MEDIUM_BYTES_MAX,
@@ -57,6 +60,8 @@ from meshnode.ports import (
     WholePack,
     WriteResult,
 )
+
+log = logging.getLogger("meshnode.engine")
 
 LOOK_BYTES: Final = 16 << 20
 """How much of a pack comes between two looks at how much may."""
@@ -289,17 +294,23 @@ class Delivery:
     async def _persist(
         self, pack: _Pack, attempt: Callable[[_Pack], Awaitable[WriteResult | None]]
     ) -> WriteResult | None:
-        """`attempt`, again where the round is overtaken. Not a create: its id is never used again once it was fenced off."""
+        """`attempt`, again where the pack was cut off from the others, or the round is overtaken.
+
+        Not a create that was overtaken: its id is never used again once it was fenced off.
+        """
         try:
             for _ in range(1, ATTEMPTS_MAX):
                 try:
                     return await attempt(pack)
+                except CutOff:
+                    log.info("pack_sent_again", extra={"repository": self._name})
                 except Fenced:
                     if self._record is None or self.is_abandoned:
                         raise
                 self.is_deciding, self._ingest_checked = False, None
                 self._round_ids.append(self._writer.new_round_id())
-                self._record = (await self._writer.base(self.key))[0]
+                if self._record is not None:
+                    self._record = (await self._writer.base(self.key))[0]
                 pack = None if self._kept is None else self._kept.read()
             return await attempt(pack)
         finally:
@@ -319,9 +330,12 @@ class Delivery:
     ) -> WriteResult | None:
         """One round, from its first byte on. Raises as `run`; _NotWhole where there is somebody to `leave_out`."""
         writer, key = self._writer, self.key
+        began_ms = writer.site.clock.monotonic_ms()
         async with writer.shipment(key, self.round_id, self._object_format, self._record) as shipment:
             has_pack = await self._receive(shipment, pack, edits, shallow=shallow, leave_out=leave_out)
             await shipment.let_arrive()
+            if self._kept is not None:
+                await await_quorum(writer, key, shipment, took_ms=writer.site.clock.monotonic_ms() - began_ms)
 
             async def draft(at: RecordAt, snapshot: RefsSnapshot | None) -> Draft | None:
                 check_input_size(at.config, self._size_bytes)
@@ -376,7 +390,7 @@ class Delivery:
                     await check_files(self._writer.replicas, self.key)
                     raise _NotWhole(ingest, await find_reasons(ingest, edits, error)) from error
                 self._ingest_checked = ingest if fix is not None else None
-            if self._kept is None and self._record is not None:
+            if self._kept is None:
                 self._kept = await ingest.keep()
             return fix is not None
         finally:

@@ -116,6 +116,11 @@ class Shipment:
         return frozenset(self._nodes)
 
     @property
+    def reached(self) -> frozenset[NodeId]:
+        """Those of `nodes` that have missed nothing so far."""
+        return self.nodes.difference(self._lost)
+
+    @property
     def lag_ms(self) -> int:
         """How long the round itself may stand behind what other streams have put on the connection, to judge by its objects."""
         return min(LAG_MESSAGES * self._slowest_ms, LAG_MS_MAX)

@@ -1,0 +1,65 @@
+"""Looks at the cluster once more when a pack has taken long to come: a hiccup of seconds is not to cost an upload of minutes.
+
+    pack is here --> can this node lead, and is a quorum online? --no--> wait, as long as the pack took, 30 s at most
+                       | yes
+                     do the streams that it went on still reach a quorum? --no--> `CutOff`: the leader sends it anew
+                       | yes
+                     round
+
+It decides nothing: the round checks all of it again, and says why where the wait was in vain.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from meshnode.base.errors import CatalogUnavailable, QuorumLost, ReadOnly, ReplicaBehind
+from meshnode.base.ids import NodeId
+from meshnode.base.waits import patience_s
+from meshnode.core.quorum import has_quorum
+from meshnode.core.record import consistent_nodes
+from meshnode.core.round import ReplicaKey
+from meshnode.engine.write.shipping import Shipment
+from meshnode.engine.write.writer import Writer
+
+LONG_MS: Final = 1_000
+"""A pack that came sooner is sent again at little cost."""
+WAIT_MS_MAX: Final = 30_000
+LOOK_MS: Final = 250
+
+
+class CutOff(QuorumLost):
+    """A quorum is there, and too few of it have the pack. No round was sent."""
+
+
+async def await_quorum(writer: Writer, key: ReplicaKey, shipment: Shipment, *, took_ms: int) -> None:
+    """Return when the round of a pack that took `took_ms` to come is likely to be published, or when waiting is over.
+
+    Raises CutOff.
+    """
+    if took_ms < LONG_MS:
+        return
+    clock = writer.site.clock
+    ends_ms = clock.monotonic_ms() + 1_000 * patience_s(min(took_ms, WAIT_MS_MAX) / 1_000)
+    while True:
+        with suppress(ReplicaBehind, ReadOnly, CatalogUnavailable):
+            voters, replicas = await _voters(writer, key)
+            if has_quorum(voters & {writer.site.own, *shipment.reached}, replicas):
+                return
+            if has_quorum(voters, replicas):
+                raise CutOff("quorum lost, nothing was written: the pack did not reach enough replicas; try again")
+        if clock.monotonic_ms() >= ends_ms:
+            return
+        await clock.sleep(LOOK_MS)
+
+
+async def _voters(writer: Writer, key: ReplicaKey) -> tuple[set[NodeId], tuple[NodeId, ...]]:
+    """Who could vote now, and all replicas. Raises as `Writer.base` where this node cannot lead."""
+    at, membership = await writer.records.read(key), writer.membership
+    believed = at.partition.replicas
+    if at.record is not None:
+        await writer.base(key, at.record)
+        believed = consistent_nodes(at.record, at.partition)
+    there = {node for node in membership.online() if not membership.is_suspect(node)} | {writer.site.own}
+    return there.intersection(believed), at.partition.replicas
