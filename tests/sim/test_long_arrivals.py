@@ -79,14 +79,15 @@ def test_the_others_restart_one_after_the_other_and_get_the_pack_again(is_first:
     play(story)
 
 
-def test_a_quorum_that_is_gone_when_the_pack_ends_is_waited_for() -> None:
+@pytest.mark.parametrize("gone_ms", [1_500, 20_000], ids=["with their leases", "without"])
+def test_a_quorum_that_is_gone_when_the_pack_ends_is_waited_for(gone_ms: int) -> None:
     async def story(cluster: MemoryCluster) -> None:
         async def come_back() -> None:
-            await cluster.clock.sleep(5_000)
+            await cluster.clock.sleep(2_000)
             await asyncio.gather(cluster.restart("n2"), cluster.restart("n3"))
 
         async def lose_both() -> None:
-            await lose(cluster, "n2", "n3", for_ms=20_000)
+            await lose(cluster, "n2", "n3", for_ms=gone_ms)
             group.create_task(come_back())
 
         await begin(cluster)

@@ -11,10 +11,11 @@ It decides nothing: the round checks all of it again, and says why where the wai
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
-from meshnode.base.errors import CatalogUnavailable, QuorumLost, ReadOnly, ReplicaBehind
+from meshnode.base.errors import CatalogUnavailable, PeerUnavailable, QuorumLost, ReadOnly, ReplicaBehind
 from meshnode.base.ids import NodeId
 from meshnode.base.waits import patience_s
 from meshnode.core.quorum import has_quorum
@@ -45,13 +46,24 @@ async def await_quorum(writer: Writer, key: ReplicaKey, shipment: Shipment, *, t
     while True:
         with suppress(ReplicaBehind, ReadOnly, CatalogUnavailable):
             voters, replicas = await _voters(writer, key)
-            if has_quorum(voters & {writer.site.own, *shipment.reached}, replicas):
+            have_it = voters & {writer.site.own, *shipment.reached}
+            if has_quorum(have_it, replicas):
                 return
-            if has_quorum(voters, replicas):
+            if has_quorum([*have_it, *await _answering(writer, sorted(voters - have_it))], replicas):
                 raise CutOff("quorum lost, nothing was written: the pack did not reach enough replicas; try again")
         if clock.monotonic_ms() >= ends_ms:
             return
         await clock.sleep(LOOK_MS)
+
+
+async def _answering(writer: Writer, nodes: Sequence[NodeId]) -> list[NodeId]:
+    """A node that has died is online until its lease ends."""
+    found = []
+    for node in nodes:
+        with suppress(PeerUnavailable):
+            await writer.peers.ping(node)
+            found.append(node)
+    return found
 
 
 async def _voters(writer: Writer, key: ReplicaKey) -> tuple[set[NodeId], tuple[NodeId, ...]]:
