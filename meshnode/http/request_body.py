@@ -21,6 +21,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 from meshnode.base.errors import InvalidRequest, MeshError
 from meshnode.http.bounds import HttpBounds
 from meshnode.http.status import Refused
+from meshnode.ports import ResumableBody
 
 _GZIP: Final = frozenset({"gzip", "x-gzip"})
 _GZIP_WINDOW: Final = 16 + zlib.MAX_WBITS
@@ -29,8 +30,8 @@ _BROKEN: Final = (web.RequestPayloadError, web.PayloadAccessError, HttpProcessin
 """How aiohttp says that a body broke off or was malformed."""
 
 
-class RequestBody:
-    """An asynchronous iterator over a request's body; one reader, once."""
+class RequestBody(ResumableBody):
+    """An asynchronous iterator over a request's body; one reader at a time, once."""
 
     def __init__(self, request: web.BaseRequest, *, bytes_max: int, bounds: HttpBounds) -> None:
         """Look at the headers only.

@@ -12,6 +12,10 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.structs import struct
 
 
+class ResumableBody:
+    """Marks a request's body that loses nothing where a read of it is cancelled. A generator ends there."""
+
+
 class ConsistencyLevel(Enum):
     """How new a read's answer must be."""
 

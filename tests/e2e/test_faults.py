@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import signal
 import subprocess
 import threading
@@ -13,8 +14,10 @@ from typing import Self
 
 import pytest
 
+from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
 from tests.e2e.cluster import Cluster, git, is_running, list_refs, running_cluster
 from tests.e2e.proxy import running_proxy
+from tests.e2e.raw import ZERO, push_commands, send
 from tests.e2e.waiting import wait_until
 
 _STALL = 3_000_000
@@ -87,6 +90,33 @@ def test_pushes_through_other_nodes_outlive_the_node_that_leads_them(fragile: Cl
         fragile.wait_consistent(name, generation=fragile.generation(name))
         assert list_refs(fragile.url(victim, name))["refs/heads/main"] == pushing.tip
         assert fragile.meshnode("repo", "verify", name, check=False).returncode == 0
+
+
+def test_an_upload_outlives_the_node_that_leads_it(fragile: Cluster, name: str, work: Path) -> None:
+    """Whichever node leads, it is killed when two thirds of a push of 6 MB have been sent."""
+    git("push", "--quiet", fragile.url(1, name), "main", cwd=work)
+    for victim in fragile.numbers:
+        fragile.wait_consistent(name, generation=fragile.generation(name))
+        front, ref = victim % 3 + 1, f"refs/heads/without/{victim}"
+        file = make_file(random.Random(victim).randbytes(6_000_000))
+        tree = make_tree({"f": file})
+        tip = make_commit(None, ref, tree)
+        data = push_commands((ZERO, tip.oid, ref)) + make_pack([tip, tree, file])
+
+        def body(victim: int = victim, data: bytes = data) -> Iterator[bytes]:
+            yield data[:4_000_000]
+            wait_until(lambda: all(map(fragile.leftovers, fragile.numbers)), what="all have a quarantine")
+            fragile.kill(victim)
+            yield data[4_000_000:]
+
+        headers = {"Content-Type": "application/x-git-receive-pack-request"}
+        answer = send(fragile.http_port(front), "POST", f"/{name}.git/git-receive-pack", body=body(), headers=headers)
+        assert f"ok {ref}".encode() in answer.body
+        fragile.start(victim)
+        fragile.wait_consistent(name, generation=1 + victim)
+        assert list_refs(fragile.url(victim, name))[ref] == tip.oid
+        fragile.wait_quiet()
+    assert fragile.meshnode("repo", "verify", name, check=False).returncode == 0
 
 
 def test_a_repository_that_was_made_while_a_node_was_down_is_there_afterwards(

@@ -21,9 +21,9 @@ from meshnode.base.errors import (
 from meshnode.base.ids import NodeId, RepositoryName
 from meshnode.base.iterators import closing
 from meshnode.catalog.memory import CatalogCall, Moment
-from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX
+from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX, LONG_BYTES_MAX
 from meshnode.engine.write.push_attempts import OVERTAKEN_MAX
-from meshnode.ports import RemoteTransport, TransportReply, TransportRequest
+from meshnode.ports import RemoteTransport, ResumableBody, TransportReply, TransportRequest
 from tests.sim.memory_cluster import MAIN, MemoryCluster, play_on_five
 from tests.sim.pushes import Command, in_pieces, push, push_bytes, request
 from tests.sim.test_cluster import NAME, A, B, C, play
@@ -68,9 +68,36 @@ async def overtaken(_answer: AsyncIterator[bytes], body: AsyncIterator[bytes]) -
     return Fenced("another write took this round's place")
 
 
+async def halfway(_answer: AsyncIterator[bytes], body: AsyncIterator[bytes]) -> MeshError:
+    """Go away with two megabytes of the push."""
+    size = 0
+    while size < 2 << 20:
+        size += len(await anext(body))
+    return OutcomeUnknown("the leader is gone")
+
+
+async def refuses_halfway(answer: AsyncIterator[bytes], body: AsyncIterator[bytes]) -> MeshError:
+    """Have room for two megabytes of the push, and report that."""
+    await halfway(answer, body)
+    return ReplicaBehind("the disk is full")
+
+
 async def while_asked(_answer: AsyncIterator[bytes], body: AsyncIterator[bytes]) -> MeshError:
     """Go away with the push before it is said that it is taken."""
     return await at_once(_answer, body)
+
+
+class Resumable(ResumableBody):
+    """Pieces that are all at hand."""
+
+    def __init__(self, pieces: AsyncIterator[bytes]) -> None:
+        self._pieces = pieces
+
+    def __aiter__(self) -> Resumable:
+        return self
+
+    async def __anext__(self) -> bytes:
+        return await anext(self._pieces)
 
 
 class Leaders:
@@ -112,6 +139,7 @@ async def push_elsewhere(
     padding: int = 0,
     front: str = "",
     are_older: bool = False,
+    as_http: bool = False,
 ) -> tuple[str, Leaders]:
     """Push through the node that is last in line to lead, or another one; the report, and who was asked."""
     candidates = await cluster.engine("n1").router.write_candidates(RepositoryName(NAME))
@@ -120,6 +148,7 @@ async def push_elsewhere(
     leaders.are_older = are_older
     transport.remote = cast("RemoteTransport", leaders)
     body = in_pieces(push_bytes(commands, is_atomic=is_atomic, padding=padding))
+    body = Resumable(body) if as_http else body
     reply = await transport.receive_pack(request(NAME, is_forwarded=False, may_create=True), body)
     async with closing(reply.body) as chunks:
         report = b"".join([chunk async for chunk in chunks])
@@ -348,13 +377,24 @@ def test_a_leader_that_wakes_up_late_does_not_do_again_what_was_undone_in_the_re
     play(story)
 
 
+@pytest.mark.parametrize("ending", [at_once, before_it_reads, halfway, refuses_halfway, when_done, unable])
+def test_a_push_of_some_megabytes_outlives_its_leader_and_takes_effect_once(ending: Ending) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        report, _ = await push_elsewhere(cluster, [(MAIN, "", A)], ending, padding=3 * KEPT_BYTES_MAX, as_http=True)
+        assert f"ok {MAIN}" in report
+        assert (await cluster.wait_until_consistent(NAME)).generation == 2
+
+    play(story)
+
+
 def test_a_push_that_is_too_large_to_be_kept_has_an_unknown_outcome_and_git_is_told_why() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
-        report, leaders = await push_elsewhere(cluster, [(MAIN, "", A)], at_once, padding=KEPT_BYTES_MAX)
+        report, leaders = await push_elsewhere(cluster, [(MAIN, "", A)], at_once, padding=LONG_BYTES_MAX)
         assert GONE in report
         assert len(leaders.asked) == 1
-        report, leaders = await push_elsewhere(cluster, [(MAIN, "", A)], unable, padding=KEPT_BYTES_MAX)
+        report, leaders = await push_elsewhere(cluster, [(MAIN, "", A)], unable, padding=LONG_BYTES_MAX)
         assert report == "ng: cannot lead"
         assert len(leaders.asked) == 1
 

@@ -30,7 +30,7 @@ from meshnode.base.waits import ends_within
 from meshnode.core.record import Record
 from meshnode.core.request_marks import request_mark_key
 from meshnode.core.round import WriteKind
-from meshnode.engine.ground.kept_body import KeptBody
+from meshnode.engine.ground.kept_body import BodyRoom, KeptBody
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.router import CandidateRouter
 from meshnode.engine.ground.site import Site
@@ -86,6 +86,7 @@ class GitTransport:
 
     def __post_init__(self) -> None:
         self._early = EarlyApplies(self.writer.replicas, self.site.clock)
+        self._room = BodyRoom()
 
     async def info_refs(self, request: TransportRequest, service: GitService) -> TransportReply:
         """The advertisement that starts a fetch or a push."""
@@ -164,7 +165,7 @@ class GitTransport:
             return await self._lead(request, body)
         if request.may_create:
             request = replace(request, request_key=self.site.entropy.new_id())
-        kept = KeptBody(body)
+        kept = KeptBody(body, self._room)
         if request.is_small and not (self.shared.is_allowed and await kept.complete()):
             request = replace(request, is_small=False)
         outcome, sent = PushOutcome(), kept.again if request.is_small else kept.going_on

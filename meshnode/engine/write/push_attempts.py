@@ -1,11 +1,11 @@
 """The answer to a push, from the first leader that says what became of it.
 
-    client -- body, kept while it is small --> leader
-                                           +-> the next one, where the first goes away, or turns out not to be able to lead
+    client -- body, kept up to a size --> leader
+                                       +-> the next one, where the first goes away, or turns out not to be able to lead
 
 A leader that goes away with a push may have done it. The next one is told at which generation it was first taken: if it
-took effect since, it is answered as done, and is led anew otherwise. Only a body that was read to its end can be sent
-again, so whoever pushes much has to do it again.
+took effect since, it is answered as done, and is led anew otherwise. It gets what was kept of the body, and then what
+the client has yet to send; whoever pushes more than is kept has to do it again.
 
 To its client a push reads alike whoever leads it. A leader elsewhere is told that the request is over as soon as it has
 reported, though the client may go on holding its end open; and where the client's end breaks, which that leader only sees as a
@@ -124,6 +124,7 @@ class PushAttempts:
 
     async def aclose(self) -> None:
         """Stop the push where it can still be stopped. Idempotent."""
+        self._body.let_go()
         await self._answer.aclose()
         await close(self._reply.body)
 
@@ -177,7 +178,7 @@ class PushAttempts:
 
     async def _ask_next(self, error: MeshError, *, is_later: bool) -> bool:
         """Find another leader, after a pause if it `is_later`; False where there is none, or where the push cannot be sent again."""
-        if not await self._body.complete():
+        if not await self._body.take_back():
             return False
         if is_later:
             if self._clock.monotonic_ms() - self._began_ms > WAIT_MS:
@@ -193,7 +194,7 @@ class PushAttempts:
             request = replace(request, since=self._first.generation, since_repository=self._first.repository)
         try:
             self._reply = await retry_while_read_only(
-                lambda: self._lead(request, self._body.again(), self._asked), self._clock, began_ms=self._began_ms
+                lambda: self._lead(request, self._body.going_on(), self._asked), self._clock, began_ms=self._began_ms
             )
         except MeshError as refusal:
             if self._unknown is not None:
