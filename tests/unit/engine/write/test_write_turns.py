@@ -12,7 +12,7 @@ from meshnode.base.errors import Overloaded
 from meshnode.base.waits import caller_waits, patience_s
 from meshnode.config import LimitSettings
 from meshnode.engine.write import write_turns
-from meshnode.engine.write.write_turns import TURN_MS, WriteTurns
+from meshnode.engine.write.write_turns import FLOOD, TURN_MS, WEIGHED_MS, WriteTurns
 from tests.sim.virtual_time import run_virtual
 
 
@@ -75,6 +75,34 @@ def test_writes_that_take_long_let_the_next_ones_begin() -> None:
     assert begins(*((key, "job", 0, 60_000) for key in "abc")) == [0, 0, TURN_MS]
 
 
+def crowds(repositories: int, writes: int, takes_ms: int = 10) -> list[tuple[str, str, int, int]]:
+    return [(f"{number}", "job", 0, takes_ms) for number in range(repositories) for _ in range(writes)]
+
+
+def test_a_flood_of_crowded_repositories_has_few_at_work_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(write_turns, "TURNS_MAX", 48)
+    at_once = Counter(begins(*crowds(200, 10)))
+    assert {at_once[ms] for ms in range(30, 200, 10)} == {60}
+
+
+def test_so_it_has_where_the_writes_of_a_turn_come_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(write_turns, "TURNS_MAX", 48)
+    firsts = [(f"{number}", "job", 0, 100) for number in range(1_000)]
+    others = [(f"{number}", "job", 50, 10) for number in range(48) for _ in range(9)]
+    assert Counter(begins(*firsts, *others))[100] <= 7
+
+
+@pytest.mark.parametrize(("repositories", "writes"), [(32, FLOOD // 32), (5, 2 * FLOOD)])
+def test_crowds_that_are_no_flood_or_are_few_wait_for_nothing(repositories: int, writes: int, monkeypatch) -> None:
+    monkeypatch.setattr(write_turns, "TURNS_MAX", 48)
+    assert set(begins(*crowds(repositories, writes))) == {0}
+
+
+def test_crowds_that_hang_keep_a_person_waiting_for_two_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(write_turns, "TURNS_MAX", 48)
+    assert begins(*crowds(6, FLOOD, 60_000), ("own", "person", 5, 10))[-1] == WEIGHED_MS
+
+
 def test_a_line_that_is_too_slow_or_too_long_refuses(monkeypatch: pytest.MonkeyPatch) -> None:
     writes = [(key, "job", 0, 100) for key in "abcdee"]
     assert begins(*writes, wait_ms=150) == [0, 0, 100, 100, None, None]
@@ -102,7 +130,9 @@ def test_a_turn_that_comes_just_after_its_repository_found_another_is_given_back
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_whoever_leaves_whenever_no_turn_is_lost_and_none_is_gained(seed: int) -> None:
+def test_whoever_leaves_whenever_no_turn_is_lost_and_none_is_gained(seed: int, monkeypatch) -> None:
+    monkeypatch.setattr(write_turns, "FLOOD", seed * 2)
+
     async def story() -> None:
         chance, turns, at_work = Random(seed), WriteTurns(LimitSettings(queue_wait_ms=9)), Counter()
 
