@@ -10,7 +10,7 @@ import pytest
 
 from meshnode.base.iterators import closing
 from meshnode.base.waits import ends_within
-from meshnode.engine.write.long_arrivals import WAIT_MS_MAX
+from meshnode.engine.write.long_arrivals import LOOK_MS, WAIT_MS_MAX
 from meshnode.engine.write.push_attempts import AGAIN
 from meshnode.engine.write.shared_rounds import MEDIUM_BYTES_MAX
 from tests.sim.memory_cluster import MAIN, MemoryCluster
@@ -107,6 +107,20 @@ def test_one_that_stays_away_is_waited_for_as_long_as_the_pack_took_or_half_a_mi
         report, after_ms = await slow_push(cluster, lambda: lose(cluster, "n2", "n3", for_ms=gone_ms))
         assert f"ng {TOPIC} quorum lost, nothing was written: 1 of 3 replicas voted" in report
         assert waited_ms <= after_ms < waited_ms + 2_000
+
+    play(story)
+
+
+def test_replicas_that_have_the_pack_are_not_waited_for_whatever_else_is_thought_of_them() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        async def suspect_both() -> None:
+            for node in ("n2", "n3"):
+                cluster.engine("n1").membership.suspect(node)
+
+        await begin(cluster)
+        report, after_ms = await slow_push(cluster, suspect_both)
+        assert after_ms < LOOK_MS
+        await check_everywhere(cluster, report)
 
     play(story)
 

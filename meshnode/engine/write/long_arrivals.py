@@ -1,17 +1,17 @@
 """Looks at the cluster once more when a pack has taken long to come: a hiccup of seconds is not to cost an upload of minutes.
 
-    pack is here --> can this node lead, and is a quorum online? --no--> wait, as long as the pack took, 30 s at most
-                       | yes
-                     do the streams that it went on still reach a quorum? --no--> `CutOff`: the leader sends it anew
-                       | yes
-                     round
+    pack is here --> can this node lead, and do the streams that it went on still reach a quorum? --yes--> round
+                       | no
+                     can it lead, and does a quorum answer? --yes--> `CutOff`: the leader sends the pack anew
+                       | no
+                     look again, for as long as the pack took, 30 s at most
 
 It decides nothing: the round checks all of it again, and says why where the wait was in vain.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
 
@@ -49,29 +49,28 @@ async def await_quorum(writer: Writer, key: ReplicaKey, shipment: Shipment, *, t
             have_it = voters & {writer.site.own, *shipment.reached}
             if has_quorum(have_it, replicas):
                 return
-            if has_quorum([*have_it, *await _answering(writer, sorted(voters - have_it))], replicas):
+            if has_quorum([*have_it, *await _answering(writer, voters - have_it)], replicas):
                 raise CutOff("quorum lost, nothing was written: the pack did not reach enough replicas; try again")
         if clock.monotonic_ms() >= ends_ms:
             return
         await clock.sleep(LOOK_MS)
 
 
-async def _answering(writer: Writer, nodes: Sequence[NodeId]) -> list[NodeId]:
-    """A node that has died is online until its lease ends."""
-    found = []
-    for node in nodes:
-        with suppress(PeerUnavailable):
-            await writer.peers.ping(node)
-            found.append(node)
+async def _answering(writer: Writer, nodes: Collection[NodeId]) -> list[NodeId]:
+    """Those that a pack could be sent to now. A node that has died is online until its lease ends."""
+    membership, found = writer.membership, []
+    for node in sorted(nodes):
+        if node in membership.online() and not membership.is_suspect(node):
+            with suppress(PeerUnavailable):
+                await writer.peers.ping(node)
+                found.append(node)
     return found
 
 
 async def _voters(writer: Writer, key: ReplicaKey) -> tuple[set[NodeId], tuple[NodeId, ...]]:
-    """Who could vote now, and all replicas. Raises as `Writer.base` where this node cannot lead."""
-    at, membership = await writer.records.read(key), writer.membership
-    believed = at.partition.replicas
-    if at.record is not None:
-        await writer.base(key, at.record)
-        believed = consistent_nodes(at.record, at.partition)
-    there = {node for node in membership.online() if not membership.is_suspect(node)} | {writer.site.own}
-    return there.intersection(believed), at.partition.replicas
+    """Whose votes would count now, and all replicas. Raises as `Writer.base` where this node cannot lead."""
+    at = await writer.records.read(key)
+    if at.record is None:
+        return set(at.partition.replicas), at.partition.replicas
+    await writer.base(key, at.record)
+    return set(consistent_nodes(at.record, at.partition)), at.partition.replicas
