@@ -25,6 +25,7 @@ from tests.sim.plan import STALLS_FROM
 from tests.sim.pool import run_many
 from tests.sim.pushes import in_pieces, push_bytes, request
 from tests.sim.test_cluster import NAME, A, play
+from tests.sim.test_handed_pushes import push_elsewhere
 from tests.sim.test_lone_writers import led_by, nodes
 from tests.sim.test_shared_rounds import branch, oid
 
@@ -174,6 +175,20 @@ def test_a_long_push_waits_a_minute_for_the_disk_and_its_client_is_told_why_it_e
         async with asyncio.timeout(2 * STALLED_S_MAX):
             assert b"the disk of the node that led the push hangs" in b"".join([data async for data in reply.body])
         assert cluster.clock.monotonic_ms() - begun_ms > STALLED_S_MAX * 1_000
+
+    play_on_disks(story)
+
+
+def test_one_that_was_kept_goes_to_another_leader_then() -> None:
+    async def story(cluster: MemoryCluster, disks: dict[str, HangingDisk]) -> None:
+        usual, *_ = disks
+        disks[usual].hang()
+        async with asyncio.timeout(2 * STALLED_S_MAX):
+            report, leaders = await push_elsewhere(
+                cluster, [(branch(1), "", oid(1))], padding=2 << 20, front=usual, as_http=True
+            )
+        assert f"ok {branch(1)}" in report
+        assert len(leaders.asked) == 1
 
     play_on_disks(story)
 

@@ -124,9 +124,9 @@ class PushAttempts:
 
     async def aclose(self) -> None:
         """Stop the push where it can still be stopped. Idempotent."""
-        self._body.let_go()
         await self._answer.aclose()
         await close(self._reply.body)
+        self._body.let_go()
 
     async def _run(self) -> AsyncGenerator[bytes, None]:
         """Keep-alives as they come, and a report once its leader has stood by it to the end."""
