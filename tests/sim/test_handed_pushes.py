@@ -12,6 +12,7 @@ import pytest
 from meshnode.base.errors import (
     CatalogUnavailable,
     Fenced,
+    InvalidRequest,
     MeshError,
     OutcomeUnknown,
     Overloaded,
@@ -384,6 +385,33 @@ def test_a_push_of_some_megabytes_outlives_its_leader_and_takes_effect_once(endi
         report, _ = await push_elsewhere(cluster, [(MAIN, "", A)], ending, padding=3 * KEPT_BYTES_MAX, as_http=True)
         assert f"ok {MAIN}" in report
         assert (await cluster.wait_until_consistent(NAME)).generation == 2
+
+    play(story)
+
+
+def test_a_client_whose_end_breaks_at_the_next_leader_is_not_told_that_nothing_was_written() -> None:
+    """The first leader had all of the pack, and may have done the push."""
+    data = push_bytes([(MAIN, "", A)])
+
+    async def breaking() -> AsyncIterator[bytes]:
+        yield data
+        raise InvalidRequest("the request's body stalled")
+
+    async def with_the_pack(_answer: AsyncIterator[bytes], body: AsyncIterator[bytes]) -> MeshError:
+        await anext(body)
+        return OutcomeUnknown("the leader is gone")
+
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        front = (await cluster.engine("n1").router.write_candidates(RepositoryName(NAME)))[-1]
+        transport = cluster.engine(front).transport
+        transport.remote = leaders = Leaders(cluster, with_the_pack, at_once)
+        reply = await transport.receive_pack(request(NAME, is_forwarded=False), Resumable(breaking()))
+        async with closing(reply.body) as chunks:
+            report = b"".join([chunk async for chunk in chunks]).decode()
+        assert len(leaders.asked) == 2
+        assert GONE in report
+        assert f"ng {MAIN}" not in report
 
     play(story)
 

@@ -142,7 +142,7 @@ class PushAttempts:
                         report.append(data)
                 break
             except MeshError as error:
-                if error is self._body.failure:
+                if error is self._body.failure and self._unknown is None:
                     report = [await self._tell_broken(error)]
                     break
                 self._note(error)
