@@ -35,7 +35,7 @@ class BodyRoom:
 
 
 class KeptBody:
-    """A request's body on its way to who answers it; one reader, once, and once more by `again`."""
+    """A request's body on its way to who answers it; one reader at a time, each further one by `going_on` or `again`."""
 
     def __init__(self, body: AsyncIterator[bytes], room: BodyRoom | None = None) -> None:
         self._body = body

@@ -226,7 +226,7 @@ class GitTransport:
     def _is_better_here(self, request: TransportRequest, known: Record | None, outcome: PushOutcome) -> bool:
         """Whether a push that has just come in is unlikely to meet other writes, and can do without the usual leader.
 
-        A long one cannot be sent again after a wrong guess; but nobody else writes to the repository that it creates.
+        A long one may be too long to be sent again after a wrong guess; but nobody else writes to the repository that it creates.
         """
         if known is None:
             return request.is_long and self.router.is_everywhere()

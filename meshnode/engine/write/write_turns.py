@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from typing import Final
 
@@ -32,7 +32,7 @@ TURNS_MAX: Final = 48
 TURN_MS: Final = 5_000
 """Writes that take longer wait for something of their own, a large pack or replicas that hang, and let the next ones begin."""
 FLOOD: Final = 256
-"""With up to so many writes at work and in line, each turn counts once: those that wait share fewer calls, which costs more than it helps."""
+"""With up to so many writes at work and in line, each turn counts once: fewer turns would make nobody faster."""
 WEIGHT_MAX: Final = 8
 """In a flood a turn counts as often as it has writes, up to this: a few crowded repositories leave room for others."""
 WEIGHED_MS: Final = 2_000
@@ -57,9 +57,8 @@ class _Turn:
 class _Places:
     """The turns that count, and the line for the next ones."""
 
-    def __init__(self) -> None:
-        self.writes = 0
-        """At work and in line."""
+    def __init__(self, is_flood: Callable[[], bool]) -> None:
+        self._is_flood = is_flood
         self._count = 0
         self._weight = 0
         self._usual = 1.0
@@ -69,7 +68,7 @@ class _Places:
     @property
     def is_free(self) -> bool:
         """Whether a turn can be had without a wait."""
-        return (self._weight if self.writes > FLOOD else self._count) < TURNS_MAX
+        return (self._weight if self._is_flood() else self._count) < TURNS_MAX
 
     async def begin(self, actor: str) -> _Turn:
         """Wait for a turn."""
@@ -126,7 +125,7 @@ class WriteTurns:
 
     def __init__(self, limits: LimitSettings) -> None:
         self._limits = limits
-        self._places = _Places()
+        self._places = _Places(lambda: self._at_work.total() + self._waiting.total > FLOOD)
         self._open: dict[ReplicaKey, _Turn] = {}
         self._at_work: Counter[ReplicaKey] = Counter()
         self._lines = KeyedLocks()
@@ -136,7 +135,7 @@ class WriteTurns:
     @property
     def is_unused(self) -> bool:
         """Whether no write has a turn or waits for one."""
-        return not (self._open or self._at_work or self._waiting.total or self._places.writes)
+        return not (self._open or self._at_work or self._waiting.total)
 
     @asynccontextmanager
     async def take(self, key: ReplicaKey, actor: str) -> AsyncIterator[None]:
@@ -146,12 +145,7 @@ class WriteTurns:
             Overloaded: too many wait already, or the wait took too long, for the node or for its caller; nothing was done.
         """
         is_free = key in self._open or self._places.is_free
-        self._places.writes += 1
-        try:
-            turn = await (self._find(key, actor) if is_free else self._wait(key, actor))
-        except BaseException:
-            self._places.writes -= 1
-            raise
+        turn = await (self._find(key, actor) if is_free else self._wait(key, actor))
         is_first = not turn.writes
         self._places.join(turn)
         self._at_work[key] += 1
@@ -164,7 +158,6 @@ class WriteTurns:
             if not self._at_work[key]:
                 del self._at_work[key]
             turn.writes -= 1
-            self._places.writes -= 1
             if not turn.writes:
                 self._places.end(turn)
 
