@@ -16,6 +16,8 @@ class HttpBounds:
     """How long a client may neither send nor take a byte while it is its turn; git sends keep-alives every 5 s."""
     header_ms: int = 60_000
     """How long a connection may take for a request's header, and how long it may rest between two requests."""
+    ahead_ms: int = 1_000
+    """How long a push that does not say its length may take to turn out small."""
     piece_bytes: int = 256 << 10
     """Bodies move in pieces of this size: measured best on pipes and gRPC streams alike."""
     fetch_request_bytes_max: int = 128 << 20

@@ -6,6 +6,8 @@ The order is the rule: what can be refused is refused before the body is asked f
 when the first chunk of the answer is there, so an error at the start of the work is still a status with a line of
 text. After that an error can only break the connection off. However a request ends, the answer's body is closed,
 and with it everything that works behind it.
+
+The beginning of a push that does not say its length is read first: libgit2 never says it, and small pushes have places of their own.
 """
 
 from __future__ import annotations
@@ -142,12 +144,15 @@ class GitRequests:
         )
         limit = _Within(limits.push_ms_max, is_write=True) if is_push else _Within(limits.fetch_ms_max)
         size = exchange.request.content_length
-        is_small = is_push and size is not None and size <= SMALL_BYTES_MAX
+        is_small = is_push and (
+            await body.turns_out_short(SMALL_BYTES_MAX) if size is None else size <= SMALL_BYTES_MAX
+        )
+        is_long = is_push and size is None and not is_small
         places, actor = self._admission, wanted.actor
         async with places.small_place(actor) if is_small else places.place(target.name, actor), limit:
             serve = self._transport.receive_pack if is_push else self._transport.upload_pack
             with self._metrics.pack_in_flight(target.service.value.removeprefix("git-")):
-                reply = await serve(replace(wanted, is_small=is_small, is_long=is_push and size is None), body)
+                reply = await serve(replace(wanted, is_small=is_small, is_long=is_long), body)
                 await _stream(exchange, reply, target)
 
     async def _fail(self, exchange: _Exchange, error: Exception) -> None:

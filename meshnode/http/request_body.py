@@ -1,4 +1,4 @@
-"""Takes a request's body off the connection: in pieces, decompressed, within bounds, and never sooner than asked.
+"""Takes a request's body off the connection: in pieces, decompressed, within bounds, and when it is asked for.
 
     socket -> (gunzip) -> pieces of up to 512 KiB -> Transport
 
@@ -13,6 +13,8 @@ from __future__ import annotations
 
 import asyncio
 import zlib
+from collections import deque
+from contextlib import suppress
 from typing import Final
 
 from aiohttp import web
@@ -45,10 +47,12 @@ class RequestBody(ResumableBody):
         self._inflater = _open_inflater(request)
         self._is_continue_due = _is_continue_due(request)
         self._is_ended = False
+        self._ahead: deque[bytes] = deque()
+        """What was read before anybody asked."""
         self.bytes_received = 0
         """Bytes off the connection, as they came."""
         self.bytes_passed = 0
-        """Bytes given to the reader."""
+        """The same as the reader gets them."""
         self.failure: MeshError | None = None
         """Why reading ended early; it is raised again to whoever goes on."""
         if (request.content_length or 0) > bytes_max:
@@ -63,6 +67,22 @@ class RequestBody(ResumableBody):
         Raises:
             Refused: 400 broken off or malformed, 408 nothing came for `idle_ms`, 413 over the bound.
         """
+        return self._ahead.popleft() if self._ahead else await self._read()
+
+    async def turns_out_short(self, bytes_max: int) -> bool:
+        """Whether it ends within `bytes_max` and `ahead_ms`. The reader gets all of it nonetheless, and hears how it failed.
+
+        False at once where the client waits to be told to go on.
+        """
+        if self._is_continue_due:
+            return False
+        with suppress(StopAsyncIteration, MeshError, TimeoutError):
+            async with asyncio.timeout(self._bounds.ahead_ms / 1_000):
+                while self.bytes_passed <= bytes_max:
+                    self._ahead.append(await self._read())
+        return self._is_ended
+
+    async def _read(self) -> bytes:
         if self.failure is not None:
             raise self.failure
         if self._is_ended:
@@ -82,6 +102,7 @@ class RequestBody(ResumableBody):
 
     def close(self) -> None:
         """Refuse every later read: the request is answered."""
+        self._ahead.clear()
         if self.failure is None:
             self.failure = InvalidRequest("the request is over")
 

@@ -65,7 +65,7 @@ class TransportRequest:
     is_small: bool = False
     """Whether a push has a short body, which may be read before anybody has taken the request."""
     is_long: bool = False
-    """Whether it has not said how long its body is: git does so beyond a megabyte. Not told to a node that it is handed to."""
+    """Whether it is not small and has not said how long it is: git does so beyond a megabyte. Not told to a node that it is handed to."""
     subjects: tuple[str, ...] = ()
     """Whose positions the request follows at the node that met the client: the application that vouches for the user, and
     the user. Empty: nobody's."""

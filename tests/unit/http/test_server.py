@@ -242,10 +242,10 @@ async def test_requests_and_refusals_are_counted_without_names() -> None:
         await ask(server, get(REFS))
         await first.send(post(FETCH, 4), b"0000")
         await first.head()
-        await ask(server, post(PUSH), chunk(b"0000"), LAST_CHUNK)
+        await ask(server, post(FETCH, 4), b"0000")
         text = (await ask(server, get("/metrics"))).text
     assert 'meshnode_requests_total{method="info-refs/upload-pack",server="http",status="200"} 1.0' in text
-    assert 'meshnode_requests_total{method="receive-pack",server="http",status="429"} 1.0' in text
+    assert 'meshnode_requests_total{method="upload-pack",server="http",status="429"} 1.0' in text
     assert 'meshnode_refused_total{limit="packs_per_repository"} 1.0' in text
     assert 'meshnode_packs_in_flight{service="upload-pack"} 1.0' in text
     assert 'meshnode_requests_in_flight{server="http"} 1.0' in text
