@@ -12,6 +12,7 @@ Source: RFC 9110 section 10.1.1; http-backend.c (inflate_request).
 from __future__ import annotations
 
 import asyncio
+import socket
 import zlib
 from collections import deque
 from contextlib import suppress
@@ -27,6 +28,8 @@ from meshnode.ports import ResumableBody
 
 _GZIP: Final = frozenset({"gzip", "x-gzip"})
 _GZIP_WINDOW: Final = 16 + zlib.MAX_WBITS
+_SEGMENTS_BYTES: Final = 128 << 10
+"""Two of the largest TCP segments: from there on the kernel acknowledges at once by itself."""
 
 _BROKEN: Final = (web.RequestPayloadError, web.PayloadAccessError, HttpProcessingError, ConnectionError)
 """How aiohttp says that a body broke off or was malformed."""
@@ -139,6 +142,8 @@ class RequestBody(ResumableBody):
             if is_read(self._request):
                 piece = await reading
             else:
+                if self.bytes_received < _SEGMENTS_BYTES:
+                    _acknowledge_now(self._request)
                 async with asyncio.timeout(self._bounds.idle_ms / 1_000):
                     piece = await reading
         except TimeoutError as error:
@@ -180,6 +185,17 @@ async def discard(request: web.BaseRequest, bounds: HttpBounds) -> bool:
 def is_read(request: web.BaseRequest) -> bool:
     """Whether all of the body has come."""
     return request.content.is_eof()
+
+
+def _acknowledge_now(request: web.BaseRequest) -> None:
+    """Linux keeps an acknowledgement for 40 ms to send it with the answer, and libgit2 keeps the body until its head is acknowledged.
+
+    Source: tcp(7), TCP_QUICKACK; RFC 896.
+    """
+    connection = request.get_extra_info("socket")
+    if connection is not None:
+        with suppress(OSError):
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
 
 def _open_inflater(request: web.BaseRequest) -> zlib._Decompress | None:

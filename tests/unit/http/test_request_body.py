@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import os
+import socket
 import zlib
 from collections.abc import AsyncIterator
 
@@ -15,10 +16,12 @@ from tests.unit.http.fakes import (
     FETCH,
     LAST_CHUNK,
     PUSH,
+    REFS,
     FakeTransport,
     ask,
     chunk,
     config,
+    get,
     post,
     serving,
     until,
@@ -170,6 +173,20 @@ async def test_the_client_is_told_to_go_on_when_the_body_is_wanted() -> None:
         await connection.send(b"hello")
         reply = await connection.reply()
     assert (reply.status, reply.body) == (200, b"hello")
+
+
+async def test_the_head_is_acknowledged_at_once_where_the_body_is_waited_for() -> None:
+    transport, option = FakeTransport(), (socket.IPPROTO_TCP, socket.TCP_QUICKACK)
+    async with serving(transport) as server, wire(server) as connection:
+        await connection.send(get(REFS))
+        await connection.reply()
+        ours = server._runner.server.connections[0].transport.get_extra_info("socket")
+        ours.setsockopt(*option, 0)  # as the kernel has it after a quick answer
+        await connection.send(post(PUSH, 5))
+        await until(lambda: len(transport.requests) == 2)
+        assert ours.getsockopt(*option)
+        await connection.send(b"hello")
+        assert (await connection.reply()).body == b"hello"
 
 
 async def test_a_client_that_waits_is_refused_without_its_body() -> None:
