@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import os
+import time
 from functools import partial
 from pathlib import Path
+
+import pygit2
 
 from tests.bench.clients import seconds_of_git
 from tests.bench.least_server import running_least_server
 from tests.bench.measure import Row, interleave
 from tests.bench.run import Bench
-from tests.e2e.cluster import git
+from tests.e2e.cluster import git, list_refs
 from tests.e2e.history import Shape, make_repository
 
 TINY = Shape(commits=4, branches=0, tags=0, files=4, seed=11)
@@ -44,6 +47,18 @@ def _small(bench: Bench, title: str, shape: Shape, *, aim: str) -> None:
     ways = {way: partial(push, way) for way in urls}
     ours, other = interleave(ways, rounds=bench.rounds(25))
     bench.table.add(Row(f"small push, {title}", ours, other, aim))
+
+    def push_by_library(way: str, number: int) -> float:
+        commit = new_commit(source, f"{way} {number} by libgit2")
+        remote = pygit2.Repository(source).remotes.create_anonymous(urls[way])
+        began = time.perf_counter()
+        remote.push([f"{commit}:refs/heads/library/{number}"])
+        seconds = time.perf_counter() - began
+        assert list_refs(urls[way])[f"refs/heads/library/{number}"] == commit
+        return seconds
+
+    ours, other = interleave({way: partial(push_by_library, way) for way in urls}, rounds=bench.rounds(25))
+    bench.table.add(Row(f"small push by libgit2, {title}", ours, other, "told"))
 
 
 def _large(bench: Bench) -> None:

@@ -1,4 +1,4 @@
-"""Another implementation of Git finds every replica whole: libgit2, by pygit2."""
+"""Another implementation of Git is served, and finds every replica whole: libgit2, by pygit2."""
 
 from __future__ import annotations
 
@@ -19,6 +19,23 @@ def test_libgit2_reads_every_object_and_reference_of_every_replica(cluster: Clus
     _check_all(cluster, name, source)
     assert cluster.json("repo", "optimize", name)["ok"]  # packs combined, commit graph and references packed
     _check_all(cluster, name, source)
+
+
+def test_libgit2_clones_and_pushes_at_every_node_and_its_small_pushes_are_handed_on_as_such(
+    cluster: Cluster, name: str, work: Path
+) -> None:
+    git("push", "--quiet", cluster.url(1, name), "main", cwd=work)
+    author = pygit2.Signature("Ada", "ada@example.org")
+    for node in cluster.numbers:
+        clone = pygit2.clone_repository(cluster.url(node, name), str(work.parent / f"clone-{node}"), bare=True)
+        tree = clone.TreeBuilder()
+        tree.insert("file.txt", clone.create_blob(b"by %d\n" % node), pygit2.enums.FileMode.BLOB)
+        commit = clone.create_commit("HEAD", author, author, "more", tree.write(), [clone.head.target])
+        clone.remotes["origin"].push(["refs/heads/main"])
+        assert list_refs(cluster.url(node % cluster.nodes + 1, name))["refs/heads/main"] == str(commit)
+    lines = [line for node in cluster.numbers for line in cluster.log(node).splitlines() if f'"{name}"' in line]
+    assert [line for line in lines if '"small_push_led"' in line and '"generation":1}' not in line]
+    assert not [line for line in lines if "/ReceivePack" in line]
 
 
 def _check_all(cluster: Cluster, name: str, source: Path) -> None:
