@@ -79,12 +79,14 @@ class InfoRefsRequest(_message.Message):
     def __init__(self, header: _Optional[_Union[TransportHeader, _Mapping]] = ..., service: _Optional[str] = ...) -> None: ...
 
 class TransportChunk(_message.Message):
-    __slots__ = ("header", "data")
+    __slots__ = ("header", "data", "small")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     DATA_FIELD_NUMBER: _ClassVar[int]
+    SMALL_FIELD_NUMBER: _ClassVar[int]
     header: TransportHeader
     data: bytes
-    def __init__(self, header: _Optional[_Union[TransportHeader, _Mapping]] = ..., data: _Optional[bytes] = ...) -> None: ...
+    small: bool
+    def __init__(self, header: _Optional[_Union[TransportHeader, _Mapping]] = ..., data: _Optional[bytes] = ..., small: _Optional[bool] = ...) -> None: ...
 
 class TransportResponse(_message.Message):
     __slots__ = ("position", "data")

@@ -3,7 +3,7 @@
     header [data ...]  ->  position, data ...
 
 The caller is asked for its body only when the engine first reads it: a request that is refused before that can go
-to another node unchanged.
+to another node unchanged. A push that says it is small is asked at once.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Final
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.iterators import closing
 from meshnode.engine.write.pack_admission import PackAdmission
+from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.ports import Transport, TransportReply, TransportRequest
 from meshnode.rpc.cluster.small_packs import SmallPackLeads
 from meshnode.rpc.pipeline.call import Answer, Call, first_message
@@ -63,7 +64,7 @@ class TransportServicer:
     async def receive_pack(self, chunks: Chunks, call: Call) -> AsyncIterator[Answer]:
         """One push."""
         first = await first_message(chunks)
-        request = _request(first.header, call)
+        request = replace(_request(first.header, call), is_small=first.small)
         async with self._place(request), closing(_body(first, chunks)) as body:
             reply = await self._transport.receive_pack(request, body)
             async with closing(_answers(reply, call)) as answers:
@@ -89,7 +90,10 @@ class TransportServicer:
             yield report
 
     def _place(self, request: TransportRequest) -> AbstractAsyncContextManager[None]:
-        return nullcontext() if request.is_forwarded else self._admission.place(request.name, request.actor)
+        if request.is_forwarded:
+            return nullcontext()
+        places = self._admission
+        return places.small_place(request.actor) if request.is_small else places.place(request.name, request.actor)
 
 
 def _request(header: transport_pb2.TransportHeader, call: Call) -> TransportRequest:
@@ -102,12 +106,21 @@ def _request(header: transport_pb2.TransportHeader, call: Call) -> TransportRequ
 
 
 async def _body(first: transport_pb2.TransportChunk, chunks: Chunks) -> AsyncIterator[bytes]:
+    size_bytes = 0
+
+    def counted(data: bytes) -> bytes:
+        nonlocal size_bytes
+        size_bytes += len(data)
+        if first.small and size_bytes > SMALL_BYTES_MAX:
+            raise InvalidRequest("the request is longer than a small one may be", bytes_max=SMALL_BYTES_MAX)
+        return data
+
     if first.data:
-        yield first.data
+        yield counted(first.data)
     async for chunk in chunks:
         if chunk.HasField("header"):
             raise InvalidRequest("only the first message has a header")
-        yield chunk.data
+        yield counted(chunk.data)
 
 
 async def _answers(reply: TransportReply, call: Call) -> AsyncIterator[Answer]:

@@ -153,6 +153,7 @@ class Site:
     peers: object = None
     remote: UnaryForwarding | None = None
     transport: FakeTransport = field(default_factory=FakeTransport)
+    packs: PackAdmission = field(default_factory=lambda: PackAdmission(LimitSettings()))
     scrubs: FakeScrubs = field(default_factory=FakeScrubs)
     losses: FakeLosses = field(default_factory=FakeLosses)
     upkeeper: FakeUpkeeping = field(default_factory=FakeUpkeeping)
@@ -280,7 +281,7 @@ class Site:
                 contents=api.contents,
                 streams=api.streams,
             ),
-            "mesh.v1.TransportService": TransportServicer(self.transport, PackAdmission(LimitSettings())),
+            "mesh.v1.TransportService": TransportServicer(self.transport, self.packs),
             "mesh.v1.ReplicationService": ReplicationServicer(replication=self.replication, accounts=accounts),
             "mesh.v1.ClusterService": Parts(
                 ClusterServicer(
