@@ -33,11 +33,13 @@ _SMALL_FACTOR: Final = 16
 class PackAdmission:
     """The places of one node."""
 
-    def __init__(self, limits: LimitSettings) -> None:
+    def __init__(self, limits: LimitSettings, *, is_second: bool = False) -> None:
+        """`is_second`: for small pushes that turn out to need git. They have their place as such, so all of them may wait."""
         self._limits = limits
+        self._is_second = is_second
         self._node = QueuedSemaphore(
             places=lambda: limits.packs_per_node,
-            queue_max=lambda: _NODE_QUEUE_FACTOR * limits.packs_per_node,
+            queue_max=lambda: self._line(_NODE_QUEUE_FACTOR * limits.packs_per_node),
             limit=NODE_LIMIT,
         )
         self._small = QueuedSemaphore(
@@ -78,7 +80,7 @@ class PackAdmission:
         if semaphore is None:
             semaphore = self._repositories[name] = QueuedSemaphore(
                 places=lambda: self._limits.packs_per_repository,
-                queue_max=lambda: self._limits.queue_per_repository,
+                queue_max=lambda: self._line(self._limits.queue_per_repository),
                 limit=REPOSITORY_LIMIT,
             )
         held: list[QueuedSemaphore] = []
@@ -104,6 +106,9 @@ class PackAdmission:
         finally:
             for taken in held:
                 taken.release()
+
+    def _line(self, usual: int) -> int:
+        return max(usual, _SMALL_FACTOR * self._limits.packs_per_node) if self._is_second else usual
 
     async def _take(self, held: list[QueuedSemaphore], actor: str, *semaphores: QueuedSemaphore) -> None:
         current = semaphores[0]

@@ -107,7 +107,7 @@ class SharedRounds:
         self._crowds: Crowds[ReplicaKey] = Crowds(
             CompanyWait(turns=TURNS, time_ms_max=GATHER_MS_MAX), WRITES_MAX, pause_ms_max=PAUSE_MS_MAX
         )
-        self.at_git: Final = PackAdmission(limits)
+        self.at_git: Final = PackAdmission(limits, is_second=True)
         """Places for small packs that git has to look at: they came in without one."""
         self._medium_bytes = 0
         self._held_back: dict[ReplicaKey, list[asyncio.TimerHandle]] = {}

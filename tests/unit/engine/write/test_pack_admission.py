@@ -62,6 +62,18 @@ async def test_a_place_that_is_free_is_given_at_once_and_leaves_no_lane_behind()
     assert places.repositories == 0
 
 
+@pytest.mark.parametrize("names", [[ONE] * 20, [RepositoryName(f"demo/r{number}") for number in range(20)]])
+async def test_all_small_pushes_that_need_git_may_wait_for_it(names: list[RepositoryName]) -> None:
+    places = PackAdmission(
+        LimitSettings(packs_per_repository=2, packs_per_node=2, queue_per_repository=2), is_second=True
+    )
+    holders = [Holder(places, name) for name in names]
+    await until(lambda: all(one.task.done() for one in holders[10:]) or places.waiting == len(names) - 2)
+    assert (places.running, places.waiting) == (2, len(names) - 2)
+    for holder in holders:
+        await holder.leave()
+
+
 async def test_the_line_is_served_in_the_order_of_arrival() -> None:
     semaphore = QueuedSemaphore(places=lambda: 1, queue_max=lambda: 8, limit="test")
     await semaphore.acquire()
