@@ -53,11 +53,15 @@ class GrpcTransport:
 
     async def upload_pack(self, node: NodeId, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
         """One upload-pack request, answered by `node`."""
-        return await self._open(node, "UploadPack", _hold(self._header(request), body), self._limits.fetch_ms_max)
+        held = _Held(pb.TransportChunk(header=self._header(request)).SerializeToString(), body)
+        return await self._open(node, "UploadPack", held, self._limits.fetch_ms_max)
 
     async def receive_pack(self, node: NodeId, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
-        """One push, coordinated by `node`."""
-        held = _hold(self._header(request), body, is_push=True)
+        """One push, coordinated by `node`. The caller can give the body of one that `is_small` again, so it counts as untouched
+        wherever nothing was written.
+        """
+        first = pb.TransportChunk(header=self._header(request), small=request.is_small)
+        held = _Held(first.SerializeToString(), body, is_push=True, is_small=request.is_small)
         return await self._open(node, "ReceivePack", held, self._limits.push_ms_max)
 
     async def receive_small_pack(self, node: NodeId, request: TransportRequest, data: bytes) -> TransportReply:
@@ -96,10 +100,13 @@ class GrpcTransport:
 class _Held:
     """The messages of a request: the header at once, the body when it is released."""
 
-    def __init__(self, header: bytes, body: AsyncIterator[bytes] | None, *, is_push: bool = False) -> None:
+    def __init__(
+        self, header: bytes, body: AsyncIterator[bytes] | None, *, is_push: bool = False, is_small: bool = False
+    ) -> None:
         self._header = header
         self._body = body
         self.is_push = is_push
+        self.is_small = is_small
         self._released = asyncio.Event()
         self.is_touched = False
 
@@ -159,10 +166,6 @@ class _ReplyBody:
         await self._stream.aclose()
 
 
-def _hold(header: pb.TransportHeader, body: AsyncIterator[bytes], *, is_push: bool = False) -> _Held:
-    return _Held(pb.TransportChunk(header=header).SerializeToString(), body, is_push=is_push)
-
-
 def _refusal(error: BaseException, node: NodeId, held: _Held) -> BaseException:
     """What a request that got no answer from `node` raises here."""
     refused: MeshError
@@ -177,11 +180,12 @@ def _refusal(error: BaseException, node: NodeId, held: _Held) -> BaseException:
             refused = PeerUnavailable("node gave a senseless answer", node=node, detail=str(error)[:300])
         case _:
             return error  # cancelled, or what reading the client's body raised
-    if held.is_touched:
+    is_used_up = held.is_touched and not (held.is_small and promises_nothing_written(refused))
+    if is_used_up:
         refused = _as_told(refused, node, is_push=held.is_push)
         if isinstance(refused, PeerUnavailable) or _invites_repetition(refused):
             refused = PeerUnavailable("node failed after it had a part of the request", node=node, last=refused.message)
-    refused.fields["is_untouched"] = not held.is_touched
+    refused.fields["is_untouched"] = not is_used_up
     return refused
 
 

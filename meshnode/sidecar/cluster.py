@@ -24,9 +24,11 @@ from meshnode.auth.stream import SignedStream
 from meshnode.auth.tokens import TokenSigner
 from meshnode.base.errors import Draining, MeshError, PeerUnavailable
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
-from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.quick_dataclass import dataclass, replace
 from meshnode.client import MeshClient, NodeAddress
 from meshnode.config import LimitSettings
+from meshnode.engine.ground.kept_body import KeptBody
+from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.ports import Clock, GitService, TransportReply, TransportRequest
 from meshnode.rpc.pipeline.method import Kind, Method, methods_of
@@ -103,7 +105,12 @@ class Cluster:
         return await self.first_of_nodes(lambda node: self._transport.upload_pack(node, request, body))
 
     async def receive_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
-        """One push."""
+        """One push. A small one is read first, as nodes ask for it before they know whether they can have it led."""
+        if request.is_small:
+            kept = KeptBody(body)
+            if await kept.complete() and kept.size_bytes <= SMALL_BYTES_MAX:
+                return await self.first_of_nodes(lambda node: self._transport.receive_pack(node, request, kept.again()))
+            request, body = replace(request, is_small=False), kept.going_on()  # it came compressed, or broke off
         return await self.first_of_nodes(lambda node: self._transport.receive_pack(node, request, body))
 
     # ------------------------------------------------------------ calls of others, handed on

@@ -144,6 +144,18 @@ async def test_refusal_after_a_part_of_the_body_never_invites_another_try(error:
     assert refused.value.fields["is_untouched"] is False
 
 
+@pytest.mark.parametrize(
+    ("error", "told"), [(Draining("draining"), Draining), (PeerUnavailable("broke off"), OutcomeUnknown)]
+)
+async def test_small_push_may_go_to_the_next_node_only_where_nothing_was_written(error, told) -> None:
+    transport = FakeTransport(error=error)
+    async with remote_of(transport) as (remote, _):
+        with pytest.raises(told) as refused:
+            await remote.receive_pack(N2, replace(REQUEST, is_small=True), aiter(Body([b"abc"])))
+    assert (transport.requests[0].is_small, transport.received) == (True, [b"abc"])
+    assert refused.value.fields["is_untouched"] is (told is Draining)
+
+
 @pytest.mark.parametrize("error", [PeerUnavailable("broke off"), OutcomeUnknown("publish timed out")])
 async def test_push_that_was_handed_over_and_not_answered_for_has_an_unknown_outcome(
     error: PeerUnavailable | OutcomeUnknown,
