@@ -115,6 +115,7 @@ class SidecarParts:
             cluster=self.cluster,
             table=self.table,
             gate=gate,
+            at_git=PackAdmission(config.limits, is_second=True),
         )
         self.rate = RateLimit(self.clock, lambda: self.table.control.bytes_per_s)
         self.migrator = None if self.cluster is None else self._make_migrator(self.cluster, places, gate)

@@ -11,12 +11,13 @@ is no longer the place.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, nullcontext
 
 from meshnode.auth.stream import SignedStream
 from meshnode.base.errors import MeshError, PeerUnavailable, ReplicaBehind
 from meshnode.base.ids import Generation, NodeId, RepositoryName
 from meshnode.base.iterators import closing
+from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.ports import Consistency, GitService, PushOutcome, TransportReply, TransportRequest
 from meshnode.sidecar.cluster import Cluster, written_by
 from meshnode.sidecar.foreign.foreign_transport import ForeignTransport
@@ -37,14 +38,16 @@ class Switchboard:
         cluster: Cluster | None,
         table: MoveTable,
         gate: WriteGate,
+        at_git: PackAdmission,
     ) -> None:
-        """`cluster` None: a sidecar without one serves what is here."""
+        """`cluster` None: a sidecar without one serves what is here. `at_git`: places for small pushes, which come without one."""
         self._own = own
         self._repositories = repositories
         self._here = here
         self.cluster = cluster
         self._table = table
         self._gate = gate
+        self._at_git = at_git
 
     async def cluster_of(self, name: RepositoryName) -> Cluster | None:
         """The cluster, where it answers for the repository; None where this sidecar does."""
@@ -122,8 +125,10 @@ class Switchboard:
     async def receive_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
         """One push, to the place where the repository is when its turn comes."""
         cluster = self.cluster
-        if cluster is None or await self._repositories.find_place(request.name) is None:
-            return await (cluster or self._here).receive_pack(request, body)
+        if cluster is None and not request.is_small:
+            return await self._here.receive_pack(request, body)
+        if cluster is not None and await self._repositories.find_place(request.name) is None:
+            return await cluster.receive_pack(request, body)
         outcome = PushOutcome()
         return TransportReply(
             generation=Generation(0), body=self._push(request, body, outcome), node=self._own, outcome=outcome
@@ -132,8 +137,16 @@ class Switchboard:
     async def _push(
         self, request: TransportRequest, body: AsyncIterator[bytes], outcome: PushOutcome
     ) -> AsyncGenerator[bytes, None]:
-        async with self.writing(request.name):
-            reply = await (await self.cluster_of(request.name) or self._here).receive_pack(request, body)
+        """It waits for git before the gate, where a switch would have to wait for it."""
+        async with AsyncExitStack() as stack:
+            place = await stack.enter_async_context(AsyncExitStack())
+            if request.is_small and not self._table.is_in_cluster(request.name):
+                await place.enter_async_context(self._at_git.place(request.name, request.actor))
+            await stack.enter_async_context(self.writing(request.name))
+            cluster = await self.cluster_of(request.name)
+            if cluster is not None:
+                await place.aclose()
+            reply = await (cluster or self._here).receive_pack(request, body)
             async with closing(reply.body) as chunks:
                 async for chunk in chunks:
                     outcome.generation, outcome.node = reply.outcome.generation, reply.served_by

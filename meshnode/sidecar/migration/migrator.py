@@ -262,14 +262,17 @@ class Migrator:
         _LOG.info("repository_moved", repository=move.name, held_ms=moved.held_ms)
 
     async def _catch_up(self, move: Move, view: View, copied: str) -> str:
-        """Bring what was pushed meanwhile, until that is little; the digest `copied` where nothing was, else none."""
+        """Bring what was pushed meanwhile, until that is little or gets no less; the digest `copied` where nothing was, else none."""
+        before = math.inf
         for _ in range(CATCH_UP_MAX):
             content = content_of(await read_references(self._commands, view))
             if await in_background(len(content.refs), digest_of, content.refs) == copied:
                 break
             copied = ""
-            if await self._copier.bring(move.name, view, content) <= LITTLE:
+            brought = await self._copier.bring(move.name, view, content)
+            if not LITTLE < brought < before:
                 break
+            before = brought
         return copied
 
     async def _copy(self, move: Move, place: Place) -> str:

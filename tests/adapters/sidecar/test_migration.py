@@ -307,6 +307,7 @@ async def test_a_write_by_the_api_waits_for_an_undo_and_does_nothing_in_the_plac
         cluster=cluster,
         table=table,
         gate=gate,
+        at_git=None,
     )
     body = ref_pb2.UpdateRefsRequest(repository="team/app").SerializeToString()
     write = switchboard.forward_unary("n1", "/mesh.v1.RefService/UpdateRefs", body, (), timeout_ms=1_000)
