@@ -25,11 +25,13 @@ from tests.sim import plan
 from tests.sim.followers import Followers
 from tests.sim.linearizability import Call, Kind
 from tests.sim.plan import CHURN_NAMES, REFS, Operation
-from tests.sim.pushes import Command, in_pieces, push_bytes, request
+from tests.sim.pushes import Command, Upload, in_pieces, push_bytes, request
 from tests.sim.world import World
 
 PATIENCE_S: Final = 25
 TRIES: Final = 3
+UPLOAD_BYTES: Final = (1 << 20) + 100
+"""More than is checked in memory, or kept in any case."""
 MAIN: Final = RefName("refs/heads/main")
 _WITH_EDITS: Final = frozenset({WriteKind.CREATE, WriteKind.UPDATE})
 """Rounds in which a push takes effect: the first one creates its repository."""
@@ -200,16 +202,21 @@ class Clients:
         if not commands:
             return
         self._values.setdefault(name, []).append(value)
-        body = push_bytes(commands, is_atomic=operation.kind == "push_atomic")
+        upload_ms = plan.upload_ms(operation) * self._world.plan.has_uploads
+        body = push_bytes(commands, is_atomic=operation.kind == "push_atomic", padding=UPLOAD_BYTES * bool(upload_ms))
         actor = f"op{operation.number}"
         may_create = operation.kind == "churn_push" and operation.choice % 2 == 0
         is_led_there = operation.choice // 5 % 2 == 0
         wanted = request(name, may_create=may_create, actor=actor, is_forwarded=is_led_there)
         if self._world.plan.has_stalls and operation.choice // 10 % 4:
             wanted = replace(wanted, is_small=True, is_forwarded=False)
+        elif upload_ms:
+            wanted = replace(wanted, is_long=True, is_forwarded=False)
 
         async def attempt(engine: NodeEngine) -> Answer:
-            reply = await engine.transport.receive_pack(wanted, in_pieces(body, 64))
+            reply = await engine.transport.receive_pack(
+                wanted, Upload(body, upload_ms) if upload_ms else in_pieces(body, 64)
+            )
             report = b""
             async with aclosing(reply.body) as chunks:  # type: ignore[type-var]
                 async for chunk in chunks:

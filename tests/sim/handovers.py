@@ -23,7 +23,7 @@ from tests.sim.process import Process
 
 OPEN_S = 5
 SMALL_MS = 11_000
-"""When the connection of a small push whose answer is lost is found dead: while its client still waits."""
+"""When the connection of a small or long push whose answer is lost is found dead: while its client still waits."""
 
 
 class SimHandovers:
@@ -66,7 +66,7 @@ class SimHandovers:
             if isinstance(error, MeshError):
                 error.fields["is_untouched"] = True
             raise
-        return replace(taken.result(), body=self._answered(node, answer, body, pieces))
+        return replace(taken.result(), body=self._answered(node, answer, body, pieces, is_long=request.is_long))
 
     async def receive_small_pack(self, node: NodeId, request: TransportRequest, data: bytes) -> TransportReply:
         """One small push, there and back in one call."""
@@ -105,13 +105,15 @@ class SimHandovers:
         answer: asyncio.Task[list[bytes]],
         body: AsyncIterator[bytes],
         pieces: asyncio.Queue[bytes | None],
+        *,
+        is_long: bool,
     ) -> AsyncIterator[bytes]:
         try:
             async for piece in body:
                 await self._hand(node, piece, pieces)
             await self._hand(node, None, pieces)
-            await asyncio.wait({answer})
-            if answer.cancelled():
+            await asyncio.wait({answer}, timeout=SMALL_MS / 1_000 if is_long else None)
+            if not answer.done() or answer.cancelled():
                 raise PeerUnavailable("node broke off", node=node)
             for chunk in answer.result():
                 yield chunk

@@ -42,7 +42,9 @@ CATALOG: Final = NodeId("catalog")
 class Network:
     """Ways between nodes, and the messages on them."""
 
-    def __init__(self, chance: Random, story: Story) -> None:
+    def __init__(self, chance: Random, story: Story, *, are_breaks_noticed: bool) -> None:
+        self.are_breaks_noticed = are_breaks_noticed
+        """Whether a stream that loses a message ends at once; else it falls silent."""
         self.chance = chance
         self.story = story
         self.weather: Weather = CALM
@@ -151,11 +153,15 @@ class SimPeers:
     async def prepare(self, node: NodeId, opening: StageOpen, messages: AsyncIterator[StageMessage]) -> Vote:
         """Stream objects and the round."""
         queue: asyncio.Queue[StageMessage] = asyncio.Queue()
-        pump = self._process.spawn(self._pump(node, opening, messages, queue))
+        whole = asyncio.timeout(None)
+        pump = self._process.spawn(self._pump(node, opening, messages, queue, whole))
         try:
-            return await self.call(
-                node, lambda engine: engine.participant.prepare(opening, _Incoming(queue)), timeout_ms=STREAM_MS
-            )
+            async with whole:
+                return await self.call(
+                    node, lambda engine: engine.participant.prepare(opening, _Incoming(queue)), timeout_ms=STREAM_MS
+                )
+        except TimeoutError as error:
+            raise PeerUnavailable("the connection broke", node=node) from error
         finally:
             pump.cancel()
             await asyncio.wait({pump})
@@ -191,12 +197,16 @@ class SimPeers:
         opening: StageOpen,
         messages: AsyncIterator[StageMessage],
         queue: asyncio.Queue[StageMessage],
+        whole: asyncio.Timeout,
     ) -> None:
         sent: list[StageMessage] = []
         async with aclosing(messages):  # type: ignore[type-var]
             async for message in messages:
                 await self._process.gate()
                 if not await self._network.travel(self._own, node):
+                    if self._network.are_breaks_noticed:
+                        self._network.count("streams that broke")
+                        whole.reschedule(0)
                     return
                 queue.put_nowait(message)
                 sent.append(message)

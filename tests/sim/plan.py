@@ -78,6 +78,8 @@ CROWD_REFS: Final = (*REFS, *(f"refs/heads/crowd/{number}" for number in range(8
 
 STALLS_FROM: Final = 10_000_000
 """Seeds from here on have crowds, and disks that hang. Others keep the plans that they always had."""
+UPLOADS_FROM: Final = 11_000_000
+"""Seeds from here on have pushes that take seconds to come."""
 STALLS_STRETCH: Final = 3
 """Their time of faults is so much longer: it takes seconds until a disk counts as stalled, and more until a push leaves it."""
 
@@ -174,11 +176,13 @@ class Plan:
     """Whether there are users whose reads follow their positions."""
     has_stalls: bool = False
     """Whether disks may hang, and nodes watch for that."""
+    has_uploads: bool = False
+    """Whether most pushes are megabytes that take seconds to come."""
 
     @property
     def faults_ms(self) -> int:
         """The time of faults."""
-        return FAULTS_MS * STALLS_STRETCH if self.has_stalls else FAULTS_MS
+        return FAULTS_MS * STALLS_STRETCH if self.has_stalls or self.has_uploads else FAULTS_MS
 
     def with_parts(self, faults: tuple[Fault, ...], operations: tuple[Operation, ...]) -> Plan:
         """The same run with other faults and operations."""
@@ -192,7 +196,31 @@ def make_plan(seed: int) -> Plan:
         return plan
     if seed < CROWDS_FROM:
         return _with_positions(plan)
-    return _with_crowds(plan) if seed < STALLS_FROM else _with_stalls(_with_crowds(plan), plan.operations)
+    if seed < UPLOADS_FROM:
+        return _with_crowds(plan) if seed < STALLS_FROM else _with_stalls(_with_crowds(plan), plan.operations)
+    return _with_uploads(plan)
+
+
+def upload_ms(operation: Operation) -> int:
+    """How long a push takes to come, in a plan that `has_uploads`; 0: it is there at once."""
+    return (0, 1_200, 2_500, 5_000)[operation.choice // 10 % 4]
+
+
+def _with_uploads(plan: Plan) -> Plan:
+    """The same run over a longer time, with nodes that are cut off for a moment: while a long push comes, or when it is answered."""
+    chance = Random(f"uploads {plan.seed}")
+    operations = [replace(one, at_ms=one.at_ms * STALLS_STRETCH) for one in plan.operations]
+    faults = [replace(one, at_ms=one.at_ms * STALLS_STRETCH) for one in plan.faults if chance.random() < 0.5]
+    for push in operations:
+        if "push" not in push.kind or not upload_ms(push) or chance.random() < 0.5:
+            continue
+        entry, ends_ms, is_early = plan.nodes[push.node % len(plan.nodes)], upload_ms(push), chance.random() < 0.5
+        for node in (node for node in plan.nodes if node != entry):
+            at_ms = chance.randint(0, ends_ms - 500) if is_early else ends_ms + 2 * plan.weather.delay_ms_max
+            way = (entry, node) if is_early else (node, entry)
+            faults.append(Fault(at_ms=push.at_ms + at_ms, kind="cut", nodes=way, duration_ms=450))
+    faults.sort(key=lambda fault: fault.at_ms)
+    return replace(plan, has_uploads=True, faults=tuple(faults), operations=tuple(operations))
 
 
 def _with_stalls(plan: Plan, others: tuple[Operation, ...]) -> Plan:

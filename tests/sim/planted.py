@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from meshnode.base.errors import CatalogUnavailable, ReplicaBehind
@@ -426,8 +427,8 @@ def _mix_up_request_keys(engine: NodeEngine) -> None:
     shared._make_round = make_round  # type: ignore[method-assign]
 
 
-def _forget_the_first_leader(engine: NodeEngine) -> None:
-    """Leads a small push anew as if nobody had had it."""
+def _forget_the_first_leader(engine: NodeEngine, *, is_small: bool) -> None:
+    """Leads a small push, or a long one, anew as if nobody had had it."""
     right = engine.transport._prepare
 
     async def find_nothing(*_: object, **__: object) -> None:
@@ -435,7 +436,7 @@ def _forget_the_first_leader(engine: NodeEngine) -> None:
 
     async def prepare(request: TransportRequest, *args: Any) -> Any:
         run = await right(request, *args)
-        if request.is_small and request.since is not None:
+        if (request.is_small if is_small else request.is_long) and request.since is not None:
             run._find_done, run._is_settled = find_nothing, True
         return run
 
@@ -477,5 +478,6 @@ BUGS: dict[str, Plant] = {
     "apply half a shared round": _apply_half_a_shared_round,
     "write what was refused beside others": _write_what_was_refused,
     "mix up the request keys of a shared round": _mix_up_request_keys,
-    "forget that a small push had a leader before": _forget_the_first_leader,
+    "forget that a small push had a leader before": partial(_forget_the_first_leader, is_small=True),
+    "forget that a long push had a leader before": partial(_forget_the_first_leader, is_small=False),
 }

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
 from meshnode.base.ids import RepositoryName
 from meshnode.base.iterators import closing
 from meshnode.engine.write.push_attempts import AGAIN
-from meshnode.ports import TransportRequest
+from meshnode.ports import ResumableBody, TransportRequest
 from tests.sim.memory_cluster import MemoryCluster
 
 ZERO = "0" * 40
+TRICKLES = 12
 CAPABILITIES = "report-status side-band-64k atomic delete-refs object-format=sha1 agent=test"
 
 Command = tuple[str, str, str]
@@ -44,6 +46,25 @@ async def in_pieces(data: bytes, size: int = 1 << 16) -> AsyncIterator[bytes]:
     """A body that arrives piece by piece."""
     for start in range(0, len(data), size):
         yield data[start : start + size]
+
+
+class Upload(ResumableBody):
+    """A body whose end trickles in, as from a socket: a read that is cancelled loses nothing."""
+
+    def __init__(self, data: bytes, time_ms: int) -> None:
+        self._pieces = [data[:-TRICKLES], *(bytes([byte]) for byte in data[-TRICKLES:])]
+        self._step_s = time_ms / 1_000 / TRICKLES
+        self._next_s = asyncio.get_running_loop().time()
+
+    def __aiter__(self) -> Upload:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if not self._pieces:
+            raise StopAsyncIteration
+        await asyncio.sleep(max(0.0, self._next_s - asyncio.get_running_loop().time()))
+        self._next_s += self._step_s
+        return self._pieces.pop(0)
 
 
 def request(

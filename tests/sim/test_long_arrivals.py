@@ -14,6 +14,8 @@ from meshnode.engine.write.long_arrivals import LOOK_MS, WAIT_MS_MAX
 from meshnode.engine.write.push_attempts import AGAIN
 from meshnode.engine.write.shared_rounds import MEDIUM_BYTES_MAX
 from tests.sim.memory_cluster import MAIN, MemoryCluster
+from tests.sim.plan import UPLOADS_FROM
+from tests.sim.pool import run_many
 from tests.sim.pushes import push, push_bytes, request
 from tests.sim.test_cluster import NAME, A, B, play
 from tests.sim.test_pushes import TOPIC, leftovers
@@ -137,3 +139,10 @@ def test_a_leader_that_has_just_missed_a_write_waits_for_its_repair() -> None:
         await check_everywhere(cluster, (await slow_push(cluster, miss_one))[0])
 
     play(story)
+
+
+@pytest.mark.parametrize("runs", [8, pytest.param(300, marks=pytest.mark.proof)])
+def test_long_pushes_under_faults(runs: int) -> None:
+    failed, counts = run_many(UPLOADS_FROM, runs, jobs=2)
+    assert failed == []
+    assert min(counts["streams that broke"], counts["pushes handed over and not answered for"]) > runs, counts

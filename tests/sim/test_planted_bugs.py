@@ -6,7 +6,7 @@ from typing import Final
 
 import pytest
 
-from tests.sim.plan import CALM, CROWDS_FROM, STALLS_FROM, make_plan
+from tests.sim.plan import CALM, CROWDS_FROM, STALLS_FROM, UPLOADS_FROM, make_plan
 from tests.sim.planted import BUGS
 from tests.sim.runs import run_seed
 from tests.sim.shrink import format_failure, shrink
@@ -34,6 +34,7 @@ CAUGHT_AT: Final = {
     "write what was refused beside others": CROWDS_FROM + 1,
     "mix up the request keys of a shared round": CROWDS_FROM + 1,
     "forget that a small push had a leader before": STALLS_FROM + 30,
+    "forget that a long push had a leader before": UPLOADS_FROM,
 }
 """Seeds that showed the rarer ones, tried before the others: a second instead of a minute. Once plans are drawn in another
 way, other seeds do."""

@@ -76,7 +76,7 @@ class World:
         self.media = {NodeId(name): SimDisk(Random(f"disk {name} {plan.seed}")) for name in plan.nodes}
         self.disks = {name: medium.memory for name, medium in self.media.items()}
         self.auditor = Auditor(self.catalog, self.disks, story)
-        self.network = Network(Random(f"network {plan.seed}"), story)
+        self.network = Network(Random(f"network {plan.seed}"), story, are_breaks_noticed=plan.has_uploads)
         self.auditor.count = self.network.count
         self.network.aborted = self.auditor.note_abort
         self.network.committed = self.auditor.note_commit
