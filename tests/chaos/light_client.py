@@ -123,6 +123,7 @@ class LightClient:
             async with self._session.post(
                 f"{self._base}/{repository}.git/git-receive-pack",
                 data=body,
+                chunked=self._wishes.chance.random() < 0.3 or None,  # as libgit2 sends
                 headers={**self._headers, "Content-Type": "application/x-git-receive-pack-request"},
                 timeout=aiohttp.ClientTimeout(total=_ANSWER_S, sock_connect=_CONNECT_S),
             ) as answer:
