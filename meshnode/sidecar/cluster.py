@@ -22,7 +22,7 @@ from meshnode.auth.pinned import open_pinned_channel
 from meshnode.auth.registry import application_issuer
 from meshnode.auth.stream import SignedStream
 from meshnode.auth.tokens import TokenSigner
-from meshnode.base.errors import Draining, MeshError, PeerUnavailable
+from meshnode.base.errors import Draining, MeshError, PeerUnavailable, ReplicaBehind
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass, replace
 from meshnode.client import MeshClient, NodeAddress
@@ -121,9 +121,9 @@ class Cluster:
         for node in self.nodes:
             try:
                 return await ask(node)
-            except (PeerUnavailable, Draining) as error:
+            except (PeerUnavailable, Draining, ReplicaBehind) as error:
                 last = error
-                if isinstance(error, PeerUnavailable) and error.fields.get("is_untouched") is not True:
+                if not isinstance(error, Draining) and error.fields.get("is_untouched") is not True:
                     raise
         raise last
 

@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import replace
 from typing import Final
 
-from meshnode.base.errors import InvalidRequest
+from meshnode.base.errors import InvalidRequest, PeerUnavailable, ReplicaBehind
 from meshnode.base.iterators import closing
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
@@ -23,6 +23,7 @@ from meshnode.rpc.pipeline.call import Answer, Call, first_message
 from meshnode.telemetry.access import notes_here
 from meshnode.v1 import transport_pb2
 from meshnode.wire.reads import position_message
+from meshnode.wire.status import promises_nothing_written
 from meshnode.wire.transport import CHUNK_BYTES_MAX, request_of, service_of
 
 REPOSITORY_CHARS_MAX: Final = 300
@@ -66,7 +67,12 @@ class TransportServicer:
         first = await first_message(chunks)
         request = replace(_request(first.header, call), is_small=first.small)
         async with self._place(request), closing(_body(first, chunks)) as body:
-            reply = await self._transport.receive_pack(request, body)
+            try:
+                reply = await self._transport.receive_pack(request, body)
+            except PeerUnavailable as error:
+                if request.is_small and promises_nothing_written(error):  # its caller has sent it, and cannot tell
+                    raise ReplicaBehind("this node reaches none that can lead the push; ask another node") from error
+                raise
             async with closing(_answers(reply, call)) as answers:
                 async for answer in answers:
                     yield answer
