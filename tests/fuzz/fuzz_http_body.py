@@ -36,6 +36,9 @@ class _Request:
         self.content = self
         self._pieces = [piece for piece in pieces if piece]
 
+    def get_extra_info(self, _name: str) -> None:
+        return None
+
     async def read(self, length: int) -> bytes:
         if not self._pieces:
             return b""
