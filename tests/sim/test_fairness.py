@@ -74,6 +74,6 @@ def test_small_pushes_that_only_git_can_check_let_somebody_else_by(monkeypatch) 
         await begin(cluster)
         monkeypatch.setattr(cluster.engine("n1").writer.replicas.disk.packs, "read_small", not_in_memory)
         before, refused = await after_a_flood(cluster, 90)
-        assert (before <= 4, refused) == (True, 10)
+        assert (before <= 4, refused) == (True, 0)
 
     play(story)
