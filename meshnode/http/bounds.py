@@ -38,6 +38,10 @@ class HttpBounds:
     """The same with those whose token is being looked at, or that are being refused."""
     refusal_ms: int = 500
     """How long a request for which there is no room waits for its refusal: clients that come back at once would keep the node busy refusing."""
+    start_ms: int = 10_000
+    """How long a POST waits for a node that starts."""
+    quiet_ms: int = 200
+    """How long after its last answer a node that stops closes connections that rest."""
     close_ms: int = 5_000
     """How long a request that was cut off may take to clean up."""
 

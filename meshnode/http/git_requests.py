@@ -73,11 +73,10 @@ class GitRequests:
         self._bounds = bounds
         self._served = Headcount()
 
-    async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
+    async def handle(self, request: web.BaseRequest, writer: ReplyWriter) -> web.StreamResponse:
         """Answer one request and write its line to the log; whatever happens, nothing is left running."""
         request_id = os.urandom(16).hex()
         line = AccessLine(peer=request.remote or "", own=self._own, served_by=self._own, request_id=request_id)
-        writer = ReplyWriter(request, own=self._own, bounds=self._bounds)
         exchange = _Exchange(request, writer, line)
         with (
             bound(request_id=request_id),

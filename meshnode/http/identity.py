@@ -149,6 +149,11 @@ def _told(user: KnownUser) -> str:
     return f"{user.issuer}/{user.name}" if is_misleading else user.name
 
 
+def is_by_proxy(request: web.BaseRequest) -> bool:
+    """Whether a proxy says that it hands the request on."""
+    return any(name in request.headers for name in (*_ORIGIN_HEADERS, "Forwarded"))
+
+
 def is_from_elsewhere(request: web.BaseRequest) -> bool:
     """Whether a proxy says that it hands on what another machine asks; an origin that is no address counts as one."""
     headers = request.headers

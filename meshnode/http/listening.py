@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import os
+import select
 import socket
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 ACCEPTS: Final = 16
 """Connections to one address that are accepted in one turn."""
 _BACKLOG: Final = 512
 """Connections the kernel holds for us while a storm of clones arrives."""
+_LAST_TURNS: Final = 2 * _BACKLOG // ACCEPTS
 
 
 async def listen(
@@ -34,3 +36,19 @@ async def listen(
             server.close()
         raise
     return servers
+
+
+async def stop_listening(servers: Sequence[asyncio.Server]) -> None:
+    """Close them in a turn in which no connection waits to be accepted: the kernel would reset it, with its request sent."""
+    waiting = select.poll()
+    for server in servers:
+        for bound in server.sockets:
+            waiting.register(bound, select.POLLIN)
+    try:
+        for _ in range(_LAST_TURNS):
+            if not waiting.poll(0):
+                break
+            await asyncio.sleep(0)
+    finally:
+        for server in servers:
+            server.close()

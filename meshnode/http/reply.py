@@ -52,8 +52,10 @@ _RESET: Final = struct.pack("ii", 1, 0)
 class ReplyWriter:
     """The answer to one request."""
 
-    def __init__(self, request: web.BaseRequest, *, own: NodeId, bounds: HttpBounds) -> None:
+    def __init__(self, request: web.BaseRequest, *, own: NodeId, bounds: HttpBounds, is_last: bool) -> None:
+        """`is_last`: the answer says that no request may follow on its connection."""
         self._request = request
+        self._is_last = is_last
         self._own = own
         self._bounds = bounds
         self.response: web.StreamResponse = web.StreamResponse()
@@ -74,7 +76,7 @@ class ReplyWriter:
         self.response = (
             web.Response(body=first, headers=headers) if is_one_piece else web.StreamResponse(headers=headers)
         )
-        if self._request.version < (1, 1):
+        if self._is_last or self._request.version < (1, 1):
             self.response.force_close()
         self.is_started = True
         await self.response.prepare(self._request)
@@ -116,7 +118,7 @@ class ReplyWriter:
             await discard(request, self._bounds)
         headers = {**NO_CACHE, "Server": SERVER, "Mesh-Node": self._own, **answer.headers}
         self.response = web.Response(status=answer.status, text=answer.text, headers=headers, content_type=answer.kind)
-        if not is_read(request):
+        if self._is_last or not is_read(request):
             self.response.force_close()
         self.is_started = True
         async with self._retry():

@@ -1,7 +1,10 @@
 """Listens for HTTP or HTTPS, sends each request to who answers it, and stops without breaking what is in flight.
 
     start:  bind -> 503 to git until the node's replicas are checked -> serve
-    stop:   no new connections -> 503 to new requests -> wait `drain_ms` -> cancel the rest -> close
+    stop:   no new connections -> one more request on each that is open -> wait `drain_ms` -> cancel the rest -> close
+
+A proxy asks the next node where a GET is refused, but cannot send a POST twice. So a node that starts, drains or stops refuses
+the request for references, with which git begins, and serves what follows it where it can.
 
 Routing is this module's own and not a framework's, because the path must be decoded exactly once and
 `Expect: 100-continue` answered late. Connections that rest, or that take too long for a header, are closed.
@@ -11,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -26,8 +30,8 @@ from meshnode.config.checks import CannotListen, is_loopback, parse_address
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.http.bounds import HttpBounds
 from meshnode.http.git_requests import GitRequests, too_many_requests
-from meshnode.http.identity import REALM, Gate, TokenVerifier, find_no_keys
-from meshnode.http.listening import listen
+from meshnode.http.identity import REALM, Gate, TokenVerifier, find_no_keys, is_by_proxy
+from meshnode.http.listening import listen, stop_listening
 from meshnode.http.machine_pages import METHODS, MachinePages
 from meshnode.http.reply import ReplyWriter, pending_bytes
 from meshnode.http.status import Refused, answer_of
@@ -41,6 +45,7 @@ _HEADER_LINE_BYTES: Final = 8_190
 _HEADERS_MAX: Final = 64
 
 _LOOK_S: Final = 0.01
+_START_LOOK_S: Final = 0.05
 
 _METHODS: Final = frozenset({"GET", "HEAD", "POST"})
 
@@ -93,7 +98,9 @@ class HttpServer:
         self._idle = asyncio.Event()
         self._idle.set()
         self._is_stopping = False
+        self._was_ready = False
         self._serving = 0
+        self._answered_at = -math.inf
 
     @property
     def port(self) -> int:
@@ -145,9 +152,8 @@ class HttpServer:
         self._is_stopping = True
         try:
             ends_at = asyncio.get_running_loop().time() + drain_ms / 1_000
-            for listening in self._listening:
-                listening.close()
-            if await self._is_idle_within(drain_ms):
+            await stop_listening(self._listening)
+            if await self._is_quiet_by(ends_at):
                 await _until_taken(runner, ends_at)
             else:
                 for task in self._tasks:
@@ -156,10 +162,21 @@ class HttpServer:
         finally:
             await runner.cleanup()
 
-    async def _is_idle_within(self, limit_ms: int) -> bool:
+    async def _is_quiet_by(self, ends_at: float) -> bool:
+        """Wait until git has asked nothing for a moment: a request that meets the closing of its connection is lost."""
+        now = asyncio.get_running_loop().time
+        while await self._is_idle_within(1_000 * (ends_at - now())):
+            left_s = min(self._answered_at + self._bounds.quiet_ms / 1_000, ends_at) - now()
+            if left_s <= 0:
+                return True
+            await asyncio.sleep(left_s)
+        return False
+
+    async def _is_idle_within(self, limit_ms: float) -> bool:
         with suppress(TimeoutError):
             async with asyncio.timeout(limit_ms / 1_000):
-                await self._idle.wait()
+                while self._tasks:
+                    await self._idle.wait()
         return not self._tasks
 
     async def _dispatch(self, request: web.BaseRequest) -> web.StreamResponse:
@@ -176,47 +193,62 @@ class HttpServer:
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
         path = request.raw_path.partition("?")[0]
+        self._was_ready = self._was_ready or self._activity.is_ready()
         if request.method in METHODS:
             page = self._pages.answer(path, is_stopping=self._is_stopping)
             if page is not None:
                 return page
-        refusal = self._refusal(request)
+        try:
+            return await self._answer_git(request)
+        finally:
+            self._answered_at = asyncio.get_running_loop().time()
+
+    async def _answer_git(self, request: web.BaseRequest) -> web.StreamResponse:
+        is_beginning = request.method != "POST"
+        if not (self._was_ready or is_beginning or self._is_overrun()):
+            await self._wait_for_start()
+        refusal = self._refusal(request, is_beginning=is_beginning)
+        writer = ReplyWriter(request, own=self._own, bounds=self._bounds, is_last=self._is_stopping)
         if refusal is None:
             self._serving += 1
             try:
-                return await self._git.handle(request)
+                return await self._git.handle(request, writer)
             finally:
                 self._serving -= 1
-        writer = ReplyWriter(request, own=self._own, bounds=self._bounds)
         with suppress(ConnectionError, DeadlineExceeded):
             await writer.send_whole(answer_of(refusal, realm=REALM))
-        if self._is_stopping:
-            writer.response.force_close()
         return writer.response
 
-    def _refusal(self, request: web.BaseRequest) -> MeshError | None:
+    async def _wait_for_start(self) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._bounds.start_ms / 1_000):
+                while not (self._activity.is_ready() or self._is_stopping):  # noqa: ASYNC110 - no event
+                    await asyncio.sleep(_START_LOOK_S)
+        self._was_ready = self._was_ready or self._activity.is_ready()
+
+    def _refusal(self, request: web.BaseRequest, *, is_beginning: bool) -> MeshError | None:
         """Why a request is not even looked at, None where it is."""
         if request.method not in _METHODS:
             return Refused(405, "git uses GET and POST only", headers={"Allow": "GET, POST"})
         if self._is_stopping:
-            return Draining("this node stops; ask another one")
-        if not (self._activity.is_ready() or self._activity.is_stopping()):
+            if is_beginning or not self._was_ready:
+                return Draining("this node stops; ask another one")
+        elif not self._was_ready:
             return Draining("this node starts; ask another one")
-        if self._activity.is_draining() and self._is_new_work(request):
+        elif self._activity.is_draining() and (is_beginning or self._is_late(request)):
             return Draining("this node is out of service; ask another one")
-        if len(self._tasks) > self._bounds.arrivals_max:
-            return too_many_requests()
-        return None
+        return too_many_requests() if self._is_overrun() else None
 
-    def _is_new_work(self, request: web.BaseRequest) -> bool:
-        """Whether a draining node begins something with this request.
+    def _is_overrun(self) -> bool:
+        return len(self._tasks) > self._bounds.arrivals_max
 
-        What follows an answer of before goes on for a while: rounds of a fetch, the pack of a push. Whoever comes later has not
-        asked for references first, or took very long about it; without a bound such clients would keep the node at work for ever.
+    def _is_late(self, request: web.BaseRequest) -> bool:
+        """Whether a POST to a draining node follows no answer of before, as rounds of a fetch and the pack of a push do.
+
+        Who comes that late has not asked for references first, and would keep the node at work for ever. Not so behind a proxy,
+        where another node has answered.
         """
-        if request.raw_path.partition("?")[0].endswith("/info/refs"):
-            return True
-        return self._activity.resting_ms() > self._limits.drain_ms
+        return self._activity.resting_ms() > self._limits.drain_ms and not is_by_proxy(request)
 
 
 class _OnlyOurErrors(logging.Filter):

@@ -13,7 +13,7 @@ from unittest.mock import patch
 import pytest
 import uvloop
 
-from meshnode.http.listening import ACCEPTS, listen
+from meshnode.http.listening import ACCEPTS, listen, stop_listening
 
 
 def test_connections_that_wait_are_accepted_in_one_turn_and_none_after_the_end():
@@ -40,6 +40,25 @@ def test_connections_that_wait_are_accepted_in_one_turn_and_none_after_the_end()
         await asyncio.sleep(0)
         with pytest.raises(ConnectionRefusedError):
             socket.create_connection(address)
+
+    uvloop.run(story())
+
+
+def test_connections_that_wait_are_accepted_before_the_listening_stops():
+    class Greeting(asyncio.Protocol):
+        def connection_made(self, transport):
+            transport.write(b"hello")
+            transport.close()
+
+    async def story():
+        servers = await listen(Greeting, "127.0.0.1", 0, None)
+        address = servers[0].sockets[0].getsockname()
+        with ExitStack() as stack:
+            clients = [stack.enter_context(socket.create_connection(address, 60)) for _ in range(3 * ACCEPTS)]
+            await stop_listening(servers)
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection(address)
+            assert {await asyncio.to_thread(client.recv, 5) for client in clients} == {b"hello"}
 
     uvloop.run(story())
 

@@ -11,6 +11,7 @@ import pytest
 
 from meshnode.base.errors import InvalidRequest
 from meshnode.config import LimitSettings, ListenSettings
+from meshnode.http.bounds import HttpBounds
 from meshnode.http.server import HttpServer
 from tests.unit.http.fakes import (
     FETCH,
@@ -34,6 +35,8 @@ from tests.unit.http.fakes import (
     within,
 )
 
+PATIENT = HttpBounds(start_ms=600_000)
+
 # ---------------------------------------------------------------- machines
 
 
@@ -52,7 +55,7 @@ async def test_machines_find_health_readiness_and_metrics() -> None:
 async def test_a_node_that_starts_asks_nobody_for_a_token_and_serves_no_replica() -> None:
     """Until the catalog is read no key is known: a 401 would make git forget a password that is good."""
     transport, activity = FakeTransport(), FakeActivity(ready=False)
-    async with serving(transport, activity=activity) as server:
+    async with serving(transport, activity=activity, bounds=HttpBounds(start_ms=1)) as server:
         for request in (get(REFS), post(FETCH, 0), post(PUSH, 0)):
             reply = await ask(server, request)
             assert (reply.status, reply.text) == (503, "this node starts; ask another one\n")
@@ -60,6 +63,27 @@ async def test_a_node_that_starts_asks_nobody_for_a_token_and_serves_no_replica(
         assert transport.requests == []
         activity.ready = True
         assert (await ask(server, get(REFS))).status == 200
+
+
+async def test_a_post_waits_for_a_node_that_starts_and_a_get_does_not() -> None:
+    transport, activity = FakeTransport(), FakeActivity(ready=False)
+    async with serving(transport, activity=activity, bounds=PATIENT) as server, wire(server) as pushing:
+        await pushing.send(post(PUSH, 4), b"0000")
+        await until(lambda: server.requests_in_flight == 1)
+        assert (await ask(server, get(REFS))).status == 503
+        assert transport.requests == []
+        activity.ready = True
+        assert (await pushing.reply()).status == 200
+
+
+async def test_a_node_that_is_stopped_while_it_starts_serves_no_post_that_waited() -> None:
+    transport = FakeTransport()
+    async with serving(transport, activity=FakeActivity(ready=False), bounds=PATIENT) as server, wire(server) as early:
+        await early.send(post(PUSH, 4), b"0000")
+        await until(lambda: server.requests_in_flight == 1)
+        await within(server.stop(600_000))
+        assert (await early.reply()).text == "this node stops; ask another one\n"
+    assert transport.requests == []
 
 
 async def test_a_node_that_is_not_ready_says_why() -> None:
@@ -105,6 +129,15 @@ async def test_draining_node_lets_what_has_begun_go_on_for_a_while_and_then_take
         assert (await ask(server, post(PUSH, 4), b"0000")).status == 200
 
 
+@pytest.mark.parametrize("header", [{"X_Forwarded_For": "127.0.0.1"}, {"Forwarded": "for=127.0.0.1"}])
+async def test_a_drained_node_serves_the_post_that_a_proxy_cannot_send_elsewhere(header) -> None:
+    activity = FakeActivity(draining=True, resting=10 * LimitSettings().drain_ms)
+    async with serving(FakeTransport(), activity=activity) as server:
+        assert (await ask(server, get(REFS, **header))).status == 503
+        for target in (FETCH, PUSH):
+            assert (await ask(server, post(target, 4, **header), b"0000")).status == 200
+
+
 async def test_only_served_requests_of_git_are_work() -> None:
     transport = FakeTransport()
     async with serving(transport) as server, wire(server) as busy:
@@ -141,6 +174,27 @@ async def test_stopping_waits_for_what_is_in_flight_and_takes_nothing_new() -> N
         assert [await busy.chunk() for _ in range(3)] == [b"one", b"two", b""]
         await within(stopping)
     assert transport.ends == ["end"]
+
+
+async def test_a_push_that_follows_its_references_is_served_by_a_node_that_stops_and_is_its_connections_last() -> None:
+    async with serving(FakeTransport(), bounds=HttpBounds(quiet_ms=600_000)) as server, wire(server) as connection:
+        await connection.send(get(REFS))
+        await connection.reply()
+        await until(lambda: server.requests_in_flight == 0)
+        stopping = asyncio.create_task(server.stop(600_000))
+        await asyncio.sleep(0)
+        await connection.send(post(PUSH, 4), b"0000")
+        reply = await connection.reply()
+        assert (reply.status, reply.text, reply.headers["connection"]) == (200, "0000", "close")
+        assert await connection.is_closed()
+        stopping.cancel()
+        await asyncio.wait({stopping})
+
+
+async def test_the_wait_for_quiet_ends_with_the_time_to_drain() -> None:
+    async with serving(FakeTransport(), bounds=HttpBounds(quiet_ms=600_000)) as server:
+        await ask(server, get(REFS))
+        await within(server.stop(20))
 
 
 async def test_stopping_cuts_off_what_does_not_end_in_time() -> None:
