@@ -72,4 +72,5 @@ def _make_operations(parts: NodeParts, revisions: Revisions) -> ApiOperations:
         recipes=RecipeBook(revisions=revisions, settings=config.operations),
         supervisor=engine.supervisor,
         places=ReferenceTurns(config.limits),
+        router=engine.router,
     )

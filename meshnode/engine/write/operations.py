@@ -5,6 +5,7 @@
 
 Operations on one reference wait for each other (`reference_turns.py`), so that those which expect nothing of it do not undo each
 other's work over and over; pushes and other coordinators may still be faster, which is what the rebuilding is for.
+Where another node has become the usual leader, a whole line would lose against its writes again and again: each is sent there instead.
 A client that goes away before its round is sent takes everything with it; after that the round ends by itself.
 """
 
@@ -17,7 +18,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from meshnode.base.errors import Fenced, InvalidRequest, RefConflict
+from meshnode.base.errors import Fenced, InvalidRequest, RefConflict, ReplicaBehind
 from meshnode.base.ids import HEAD, SYMBOLIC, ObjectId, RefValue, symbolic_target
 from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit
@@ -41,6 +42,7 @@ from meshnode.ports import (
     OperationResult,
     Outcome,
     RefsSnapshot,
+    Router,
     Target,
     Workshop,
     Workshops,
@@ -67,6 +69,7 @@ class ApiOperations:
     recipes: RecipeBook
     supervisor: Supervisor
     places: ReferenceTurns
+    router: Router
 
     async def run(
         self, target: Target, operation: OperationRequest, parts: AsyncIterator[FilePart] | None = None
@@ -133,11 +136,18 @@ class _Run:
                     )
                     if self.is_abandoned:
                         break
+                    if not target.is_uploaded:  # nobody could send it again
+                        await self._check_still_leader()
         raise RefConflict(
             "others keep writing to the reference or its repository; nothing was written",
             ref=self._target.ref,
             attempts=ATTEMPTS_MAX,
         )
+
+    async def _check_still_leader(self) -> None:
+        leader, *_ = await self._operations.router.write_candidates(self._target.repository)
+        if leader != self._writer.site.own:
+            raise ReplicaBehind("another node leads the repository's writes now; nothing was written", leader=leader)
 
     async def _attempt(self, known: Record | None) -> OperationResult:
         record, snapshot = await self._writer.base(self._key, known)

@@ -3,7 +3,7 @@
     ACCESSOR  read candidates in order; a node that is behind, busy or gone makes way for the next. Where this node
               answered for the repository before, it tries without asking who else could
     MUTATOR   write candidates in order; the next one only where the last surely wrote nothing, or a repetition
-              would be recognised
+              would be recognised. One that refuses may name the `leader`, who is asked next
 
 A write that finds too few replicas is led anew for a few seconds, as a push is.
 
@@ -170,8 +170,11 @@ class Forwarder:
     ) -> Answer:
         elsewhere = ELSEWHERE_WRITE if call.method.kind is Kind.MUTATOR else ELSEWHERE_READ
         may_have_written = False
-        for position, node in enumerate(candidates):
-            left = len(candidates) - position
+        asked: list[NodeId] = []
+        while candidates:
+            left = len(candidates)
+            node, *candidates = candidates
+            asked.append(node)
             try:
                 if node == self._own:
                     call.facts.pop("forwarded_to", None)
@@ -181,7 +184,9 @@ class Forwarder:
                 self._router.note_refusal(name, node, error)
                 if isinstance(error, PeerUnavailable) and node != self._own:
                     self._membership.suspect(node)
-                is_over = left == 1 or not is_worth_elsewhere(error, elsewhere)
+                if (named := error.fields.get("leader")) in self._membership.nodes() and named not in asked:
+                    candidates = list(dict.fromkeys([NodeId(str(named)), *candidates]))
+                is_over = not candidates or not is_worth_elsewhere(error, elsewhere)
                 if call.method.kind is Kind.MUTATOR:
                     if is_over and may_have_written and not isinstance(error, OutcomeUnknown):
                         raise OutcomeUnknown(

@@ -1,4 +1,4 @@
-"""An operation whose caller has gone is not built again: nobody would hear of it."""
+"""When an operation is built again, sent to another node, or given up."""
 
 from __future__ import annotations
 
@@ -9,28 +9,53 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from meshnode.base.errors import Fenced, MeshError, OutcomeUnknown
+from meshnode.base.errors import Fenced, MeshError, OutcomeUnknown, RefConflict, ReplicaBehind
 from meshnode.config import LimitSettings
 from meshnode.engine.ground.supervisor import Supervisor
-from meshnode.engine.write.operations import ApiOperations, _Moved, _Run
+from meshnode.engine.write.operations import ATTEMPTS_MAX, ApiOperations, _Moved, _Run
 from meshnode.engine.write.reference_turns import ReferenceTurns
 from meshnode.engine.write.shared_rounds import NeedsGit
 from meshnode.engine.write.stalls import LET_GO_S, LOOK_S, STALLED_S_MAX
 from meshnode.engine.write.write_turns import WriteTurns
 from meshnode.git.disk.threads import finish_once_begun
 from tests.sim.virtual_time import run_virtual
-from tests.unit.wire.samples import KEY, some_record
+from tests.unit.wire.samples import KEY, N1, N2, N3, some_record
 
 
-def some_operations():
+def some_operations(leader=N1):
     return SimpleNamespace(
-        writer=SimpleNamespace(turns=WriteTurns(LimitSettings())), places=ReferenceTurns(LimitSettings())
+        writer=SimpleNamespace(turns=WriteTurns(LimitSettings()), site=SimpleNamespace(own=N1)),
+        places=ReferenceTurns(LimitSettings()),
+        router=Mock(write_candidates=AsyncMock(return_value=[leader, N3])),
     )
+
+
+def some_target(*, is_uploaded=False):
+    return SimpleNamespace(repository="a/b", ref="refs/heads/main", actor="t", is_uploaded=is_uploaded)
+
+
+@pytest.mark.parametrize("overtaken", [_Moved(), Fenced("somebody was faster")])
+async def test_an_operation_that_is_overtaken_where_another_node_leads_now_is_sent_there(overtaken):
+    run = _Run(some_operations(N2), some_target(), KEY, None, None)
+    run._attempt = AsyncMock(side_effect=overtaken)
+    with pytest.raises(ReplicaBehind) as refused:
+        await run.run(some_record())
+    assert (refused.value.fields, refused.value.nothing_written) == ({"leader": N2}, True)
+    assert run._attempt.await_count == 1
+
+
+@pytest.mark.parametrize(("leader", "is_uploaded"), [(N1, False), (N2, True)])
+async def test_at_the_leader_and_with_an_upload_it_is_built_again(leader, is_uploaded):
+    run = _Run(some_operations(leader), some_target(is_uploaded=is_uploaded), KEY, None, None)
+    run._attempt = AsyncMock(side_effect=_Moved)
+    with pytest.raises(RefConflict):
+        await run.run(some_record())
+    assert run._attempt.await_count == ATTEMPTS_MAX
 
 
 async def test_an_operation_is_built_within_a_turn():
     operations = some_operations()
-    run = _Run(operations, SimpleNamespace(ref="refs/heads/main", actor="t"), KEY, None, None)
+    run = _Run(operations, some_target(), KEY, None, None)
     run._attempt = AsyncMock(side_effect=lambda _: operations.writer.turns.is_unused)
     assert await run.run(some_record()) is False
 
@@ -38,7 +63,7 @@ async def test_an_operation_is_built_within_a_turn():
 @pytest.mark.parametrize("overtaken", [_Moved(), Fenced("somebody was faster")])
 async def test_an_operation_that_is_overtaken_after_its_caller_left_ends(overtaken):
     operations = some_operations()
-    run = _Run(operations, SimpleNamespace(ref="refs/heads/main", actor="t"), KEY, None, None)
+    run = _Run(operations, some_target(), KEY, None, None)
     run._attempt = AsyncMock(side_effect=overtaken)
     run.is_abandoned = True
     with pytest.raises(MeshError):
@@ -57,9 +82,7 @@ async def test_git_packs_nothing_for_an_operation_whose_caller_left():
 
 async def test_only_a_first_attempt_that_waited_for_nobody_goes_by_the_record_that_it_came_with():
     operations, record = some_operations(), some_record()
-    first, second = (
-        _Run(operations, SimpleNamespace(ref="refs/heads/main", actor="t"), KEY, None, None) for _ in range(2)
-    )
+    first, second = (_Run(operations, some_target(), KEY, None, None) for _ in range(2))
     asked = []
 
     async def attempt(known):
@@ -92,6 +115,7 @@ def test_an_operation_at_a_disk_that_hangs_is_given_up_and_not_gone_on_with(is_u
             recipes=AsyncMock(**{"prepare": attempt} if step == "upload" else {}),
             supervisor=supervisor,
             places=ReferenceTurns(LimitSettings()),
+            router=None,
         )
         begun_s = asyncio.get_running_loop().time()
         with pytest.raises(OutcomeUnknown):

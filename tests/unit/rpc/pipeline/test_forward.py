@@ -340,3 +340,18 @@ async def test_it_is_refused_after_a_few_seconds_or_half_of_its_time(time_ms: in
     with pytest.raises(ReadOnly):
         await scene.write(time_ms=time_ms)
     assert waited_ms - PAUSE_MS <= scene.clock.slept_ms <= waited_ms
+
+
+@pytest.mark.parametrize("candidates", [[N2], [N2, N1], [N2, N1, N3]])
+async def test_the_leader_that_a_refusal_names_is_asked_next(candidates) -> None:
+    scene = Scene(candidates, FakeRemote({N2: ReplicaBehind("another node leads", leader=N3)}))
+    assert await scene.write() == N3.encode()
+    assert (scene.local_calls, scene.clock.slept_ms) == (0, 0)
+
+
+@pytest.mark.parametrize("named", [N2, "stranger"])
+async def test_a_named_leader_is_not_asked_twice_nor_one_that_is_no_node(named) -> None:
+    errors = {N2: ReplicaBehind("another node leads", leader=N3), N3: ReplicaBehind("another node leads", leader=named)}
+    scene = Scene([N2, N3, N1], FakeRemote(errors))
+    await scene.write()
+    assert ([node for node, *_ in scene.remote.asked], scene.local_calls) == ([N2, N3], 1)
