@@ -18,7 +18,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 from types import TracebackType
-from typing import Any, Self, cast
+from typing import Any, Final, Self, cast
 
 import grpc
 
@@ -36,6 +36,10 @@ from meshnode.auth.tokens import SignedRequest
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.iterators import close
 from meshnode.ports import Clock
+
+CONTINUE_KEY: Final = "mesh-continue"
+"""Initial metadata: the node wants the rest of the request. Until then a caller keeps the body to itself, so that
+the same request can go to another node."""
 
 
 class SignedStream:

@@ -2,7 +2,7 @@
 
     read    every node in turn, twice, with a pause between; long answers only until their first message
     write   the same, under one request key: a repetition of a write that took effect is answered as done
-    upload  the same where the messages are a list; of an iterator, until a node has taken more than the first one
+    upload  the same where the messages are a list; of an iterator, until a node has asked for more than the first one
 
 What the last node said is raised in the end; where a write was sent and nobody said what became of it, that is
 OutcomeUnknown, never a plain failure. So a write that surely took no effect is not sent again when little of its time is left.
@@ -21,6 +21,7 @@ from typing import Any, Final, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from meshnode.auth.channel import CallFailed, SignedChannel
+from meshnode.auth.stream import CONTINUE_KEY
 from meshnode.base.errors import (
     DeadlineExceeded,
     MeshError,
@@ -110,9 +111,14 @@ class Caller:
             first = upload.kept[0] = self._prepared(method, first)
 
         async def ask(channel: SignedChannel, left_ms: int) -> M:
-            metadata = user_metadata()
-            async with channel.stream(method.path, upload.send(), timeout_ms=left_ms, metadata=metadata) as stream:
-                answers = [message async for message in stream]
+            is_wanted, answers = asyncio.Event(), []
+            sent = upload.send(is_wanted)
+            async with channel.stream(method.path, sent, timeout_ms=left_ms, metadata=user_metadata()) as stream:
+                if upload.has_rest and CONTINUE_KEY in await stream.started():
+                    is_wanted.set()
+                async for message in stream:
+                    answers.append(message)
+                    is_wanted.set()  # an answer is signed only when all was read
             if len(answers) != 1:
                 raise PeerUnavailable("node gave a senseless answer", messages=len(answers))
             return _decoded(answer, answers[0])
@@ -213,20 +219,16 @@ class Caller:
 class _Upload:
     """The messages of an upload, for one attempt after the other: a list whole, of an iterator the first one.
 
-    A call that finds no connection takes no second message, so the next one can begin as it did.
+    No second one is taken before a node asks for it: after one that is away or refuses, the next call can begin the same.
     """
 
     def __init__(self, messages: Iterable[Message] | AsyncIterator[Message]) -> None:
         is_list = isinstance(messages, list | tuple)
         self.kept: list[Message] = [*messages] if is_list else []  # type: ignore[misc]  # no iterator then
         self._rest = _iterated(() if is_list else messages)
-        self._is_list = is_list
-        self._is_rest_taken = False
-
-    @property
-    def is_spent(self) -> bool:
+        self.has_rest: Final = not is_list
+        self.is_spent = False
         """Whether messages were taken that are not there any more."""
-        return self._is_rest_taken and not self._is_list
 
     async def take_first(self) -> Message | None:
         """The first message; None where there is none."""
@@ -240,13 +242,15 @@ class _Upload:
         if not getattr(self._rest, "ag_running", False):
             await close(self._rest)
 
-    async def send(self) -> AsyncIterator[bytes]:
-        """All messages, for one attempt."""
+    async def send(self, is_wanted: asyncio.Event) -> AsyncIterator[bytes]:
+        """All messages, for one attempt; those that are not kept when they are wanted."""
         for message in self.kept:
             yield message.SerializeToString()
-        self._is_rest_taken = True
-        async for message in self._rest:
-            yield message.SerializeToString()
+        if self.kept and self.has_rest:
+            await is_wanted.wait()
+            self.is_spent = True
+            async for message in self._rest:
+                yield message.SerializeToString()
 
 
 class _Attempts:

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from meshnode.auth.answers import CallFailed
-from meshnode.auth.stream import SignedStream
+from meshnode.auth.stream import CONTINUE_KEY, SignedStream
 from meshnode.base.errors import InvalidRequest, MeshError, OutcomeUnknown, PeerUnavailable
 from meshnode.base.ids import NodeId, parse_node_id
 from meshnode.config import LimitSettings
@@ -31,7 +31,7 @@ from meshnode.v1 import transport_pb2 as pb
 from meshnode.wire.message import parse
 from meshnode.wire.reads import generation_of, repository_of
 from meshnode.wire.status import error_from_call, promises_nothing_written
-from meshnode.wire.transport import CHUNK_BYTES_MAX, CONTINUE_KEY, header_message
+from meshnode.wire.transport import CHUNK_BYTES_MAX, header_message
 
 _SERVICE: Final = "/mesh.v1.TransportService/"
 

@@ -28,9 +28,6 @@ REQUEST_ID_KEY = "mesh-request-id"
 """Metadata of a call: the id that the request has in the logs of the node that met the client."""
 USER_KEY = "mesh-user"
 """Metadata by which an application names whom it acts for, percent-encoded where it is not plain ASCII."""
-CONTINUE_KEY = "mesh-continue"
-"""Initial metadata: the node wants the rest of the request. Until then a caller keeps the body to itself, so that
-the same request can go to another node."""
 
 
 def request_of(

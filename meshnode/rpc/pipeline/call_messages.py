@@ -15,6 +15,7 @@ import grpc
 from google.protobuf.message import Message
 
 from meshnode.auth.responses import MessageTrace
+from meshnode.auth.stream import CONTINUE_KEY
 from meshnode.base.errors import InvalidRequest, InvariantViolated
 from meshnode.base.iterators import closing
 from meshnode.base.reading import READING
@@ -22,7 +23,6 @@ from meshnode.rpc.pipeline.call import Answer
 from meshnode.rpc.pipeline.method import CallerRole, Method
 from meshnode.wire.fields import check_count, may_have_too_many
 from meshnode.wire.message import parse
-from meshnode.wire.transport import CONTINUE_KEY
 
 Context = grpc.aio.ServicerContext[Any, Any]
 

@@ -3,7 +3,7 @@
     long answers   another candidate is asked only while no message of the answer has been passed on
     led writes     as long answers, by the node that leads the write, with a request key for repetitions
     uploads        another candidate is asked only while nothing but the first message has been sent: the node that
-                   takes the request says "go on" first (`wire.transport.CONTINUE_KEY`)
+                   takes the request says "go on" first (`auth.stream.CONTINUE_KEY`)
 
 After that nobody else can be given the same stream, and what went wrong is the caller's to know.
 """
@@ -17,7 +17,7 @@ from typing import Any, Final, Protocol
 from google.protobuf.message import Message
 
 from meshnode.auth.answers import CallFailed
-from meshnode.auth.stream import SignedStream
+from meshnode.auth.stream import CONTINUE_KEY, SignedStream
 from meshnode.base.errors import (
     DeadlineExceeded,
     InvalidRequest,
@@ -45,7 +45,6 @@ from meshnode.rpc.pipeline.forward import (
 from meshnode.telemetry.logs import bind
 from meshnode.wire.reads import request_key_of
 from meshnode.wire.status import error_from_call, promises_nothing_written
-from meshnode.wire.transport import CONTINUE_KEY
 
 LocalStream = Callable[[Any, Call], AsyncIterator[Answer]]
 LocalUpload = Callable[[Any, AsyncIterator[Any], Call], Coroutine[Any, Any, Answer]]

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -97,6 +98,29 @@ def test_reads_and_writes_go_on_while_a_node_is_killed(own: Cluster, name: str, 
         asyncio.run(story())
     finally:
         own.start(2)
+
+
+def test_an_upload_from_an_iterator_goes_round_a_drained_node(own: Cluster, name: str) -> None:
+    async def messages(path: bytes):
+        author = operation_pb2.Person(name="Ada", email="ada@example.org")
+        header = operation_pb2.CommitFilesHeader(repository=name, branch="refs/heads/main", author=author, message="m")
+        yield operation_pb2.CommitFilesRequest(header=header)
+        action = operation_pb2.FileAction(kind=operation_pb2.FileAction.KIND_CREATE, path=path, content=b"x")
+        yield operation_pb2.CommitFilesRequest(action=action)
+
+    async def story() -> None:
+        with patch("random.shuffle"):  # n1 is asked first
+            mesh = connect(own)
+        async with mesh:
+            await create(mesh, name)
+            await asyncio.to_thread(own.meshnode, "node", "drain", "n1", "--wait", "60")
+            assert (await mesh.operation.commit_files(messages(b"a"))).position.generation == 2
+
+    try:
+        asyncio.run(story())
+    finally:
+        own.meshnode("node", "enable", "n1")
+        own.wait_ready(1)
 
 
 def test_reads_in_a_session_go_on_when_the_node_has_started_again(own: Cluster, name: str) -> None:

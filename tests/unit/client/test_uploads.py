@@ -10,6 +10,7 @@ import grpc
 import pytest
 
 from meshnode.auth.answers import CallFailed
+from meshnode.auth.stream import CONTINUE_KEY
 from meshnode.base.errors import MeshError, OutcomeUnknown
 from meshnode.base.iterators import close
 from meshnode.client.caller import Caller
@@ -33,6 +34,9 @@ class Node:
     def stream(self, _method: str, messages: AsyncIterator[bytes], **_: Any) -> Self:
         self.messages = messages
         return self
+
+    async def started(self) -> dict[str, str]:
+        return {} if self.failure == NOT_CONNECTED else {CONTINUE_KEY: "1"}
 
     async def __aenter__(self) -> Self:
         return self
@@ -84,6 +88,19 @@ async def test_a_node_that_is_away_is_passed_over(give: Callable[[Any], Any]) ->
     assert await commit(give(messages()), away, here) == 7
     assert len(here.taken) == 3
     assert here.taken[0].header.request_key == away.taken[0].header.request_key != ""
+
+
+async def test_a_node_that_answers_without_asking_for_the_rest_gets_it() -> None:
+    class Quick(Node):
+        async def started(self) -> dict[str, str]:
+            return {}
+
+        async def __aiter__(self) -> AsyncIterator[bytes]:
+            yield pb.OperationResponse(oid="a" * 40).SerializeToString()
+            self.taken = [body async for body in self.messages]
+
+    await asyncio.wait_for(commit(iter(messages()), node := Quick()), 60)
+    assert len(node.taken) == 3
 
 
 async def test_an_iterator_that_was_read_is_sent_once_and_a_list_again() -> None:
