@@ -158,7 +158,7 @@ class LimitSettings:
     """`[limits]`: bounds of work in progress."""
 
     packs_per_repository: int = 16
-    """Upload-packs and receive-packs at once on one repository; more wait, then get 429."""
+    """Upload-packs and receive-packs at once on one repository; more wait, then get 429. Listings of references have as many places again."""
     packs_per_node: int = 64
     """Upload-packs and receive-packs at once on the node."""
     queue_per_repository: int = 64

@@ -8,6 +8,7 @@ text. After that an error can only break the connection off. However a request e
 and with it everything that works behind it.
 
 The beginning of a push that does not say its length is read first: libgit2 never says it, and small pushes have places of their own.
+So have listings of references, which only their body tells from fetches.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from meshnode.config import Config
 from meshnode.engine.ground.queued_semaphore import RETRY_AFTER_MS
 from meshnode.engine.write.pack_admission import NODE_LIMIT, REPOSITORY_LIMIT, PackAdmission
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
+from meshnode.git.protocol.fetch_request import is_listing
 from meshnode.http.access_log import CLIENT_GONE, SERVER_LABEL, AccessLine
 from meshnode.http.bounds import HttpBounds
 from meshnode.http.identity import REALM, Gate, is_from_elsewhere
@@ -148,7 +150,13 @@ class GitRequests:
         )
         is_long = is_push and size is None and not is_small
         places, actor = self._admission, wanted.actor
-        async with places.small_place(actor) if is_small else places.place(target.name, actor), limit:
+        if is_small:
+            place = places.small_place(actor)
+        elif not is_push and wanted.version == 2 and await _turns_out_listing(body, size):
+            place = places.listing_place(target.name, actor)
+        else:
+            place = places.place(target.name, actor)
+        async with place, limit:
             serve = self._transport.receive_pack if is_push else self._transport.upload_pack
             with self._metrics.pack_in_flight(target.service.value.removeprefix("git-")):
                 reply = await serve(replace(wanted, is_small=is_small, is_long=is_long), body)
@@ -177,6 +185,10 @@ class GitRequests:
         except (ConnectionError, DeadlineExceeded):
             writer.abort()
             line.status = CLIENT_GONE
+
+
+async def _turns_out_listing(body: RequestBody, size: int | None) -> bool:
+    return (size or 0) <= SMALL_BYTES_MAX and await body.turns_out_short(SMALL_BYTES_MAX) and is_listing(body.ahead)
 
 
 def too_many_requests() -> Overloaded:

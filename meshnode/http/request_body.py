@@ -85,6 +85,11 @@ class RequestBody(ResumableBody):
                     self._ahead.append(await self._read())
         return self._is_ended
 
+    @property
+    def ahead(self) -> bytes:
+        """What `turns_out_short` has read."""
+        return b"".join(self._ahead)
+
     async def _read(self) -> bytes:
         if self.failure is not None:
             raise self.failure

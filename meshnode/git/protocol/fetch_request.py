@@ -119,6 +119,11 @@ def is_command(packet: Packet | None) -> bool:
     return isinstance(packet, bytes) and packet.startswith(b"command=")
 
 
+def is_listing(beginning: bytes) -> bool:
+    """Whether a request that begins so can be answered with nothing but references: it has one command, and that is `ls-refs`."""
+    return beginning.startswith((b"0014command=ls-refs\n", b"0013command=ls-refs"))
+
+
 def check_first(packet: Packet | None) -> Packet:
     """The first packet of a request of version 0 or 1: a want, or the flush of a client that wants nothing."""
     if packet is Marker.FLUSH or (isinstance(packet, bytes) and packet.startswith(b"want ")):

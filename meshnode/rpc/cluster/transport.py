@@ -17,6 +17,7 @@ from meshnode.base.errors import InvalidRequest, PeerUnavailable, ReplicaBehind
 from meshnode.base.iterators import closing
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
+from meshnode.git.protocol.fetch_request import is_listing
 from meshnode.ports import Transport, TransportReply, TransportRequest
 from meshnode.rpc.cluster.small_packs import SmallPackLeads
 from meshnode.rpc.pipeline.call import Answer, Call, first_message
@@ -56,7 +57,7 @@ class TransportServicer:
         """One stateless upload-pack request."""
         first = await first_message(chunks)
         request = _request(first.header, call)
-        async with self._place(request), closing(_body(first, chunks)) as body:
+        async with self._place(request, is_listing=is_listing(first.data)), closing(_body(first, chunks)) as body:
             reply = await self._transport.upload_pack(request, body)
             async with closing(_answers(reply, call)) as answers:
                 async for answer in answers:
@@ -95,10 +96,12 @@ class TransportServicer:
         for report in reports:
             yield report
 
-    def _place(self, request: TransportRequest) -> AbstractAsyncContextManager[None]:
+    def _place(self, request: TransportRequest, *, is_listing: bool = False) -> AbstractAsyncContextManager[None]:
         if request.is_forwarded:
             return nullcontext()
         places = self._admission
+        if is_listing:
+            return places.listing_place(request.name, request.actor)
         return places.small_place(request.actor) if request.is_small else places.place(request.name, request.actor)
 
 

@@ -1,4 +1,4 @@
-"""ReceivePack: a push may say that it is small."""
+"""What needs no place of a pack: a push that says it is small, and a listing of references."""
 
 from __future__ import annotations
 
@@ -43,3 +43,21 @@ async def test_one_that_turns_out_longer_is_refused(sizes: tuple[int, int]) -> N
     first, second = map(bytes, sizes)
     with pytest.raises(CallFailed, match="longer than a small one"):
         await push(Site(), pb.TransportChunk(header=HEADER, data=first, small=True), pb.TransportChunk(data=second))
+
+
+@pytest.mark.parametrize(("data", "packs"), [(b"0014command=ls-refs\n0000", 0), (b"0012command=fetch\n0000", 1)])
+async def test_a_listing_of_references_takes_no_place_of_a_pack(data: bytes, packs: int) -> None:
+    site, places = Site(), []
+    upload = site.transport.upload_pack
+
+    async def looking(request, body):
+        places.append((site.packs.running, site.packs.repositories))
+        return await upload(request, body)
+
+    async def messages() -> AsyncIterator[bytes]:
+        yield pb.TransportChunk(header=HEADER, data=data).SerializeToString()
+
+    site.transport.upload_pack = looking
+    async with site.calling("writer") as caller:
+        await caller.stream("/mesh.v1.TransportService/UploadPack", messages())
+    assert places == [(1, packs)]
