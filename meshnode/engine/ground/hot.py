@@ -10,12 +10,12 @@ Source: Metwally et al., "Efficient Computation of Frequent and Top-k Elements i
 
 from __future__ import annotations
 
-import os
 from dataclasses import field
 from typing import Final
 
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.config.processors import PROCESSORS
 from meshnode.core.hot import HotCounts, NodeReport, hottest
 from meshnode.ports import Clock
 from meshnode.telemetry.access import CANCELLED, OK, Access
@@ -82,7 +82,7 @@ class HotCounter:
         return NodeReport(
             node=self._own,
             observed_s=max(1, (now_ms - begun_ms) // 1_000),
-            cores=len(os.sched_getaffinity(0)),
+            cores=PROCESSORS,
             missed_work=missed,
             repositories=dict(listed),
         )

@@ -32,6 +32,7 @@ from typing import Final
 
 from meshnode.base.errors import NO_GIT_NOW, MeshError, Overloaded
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.config.processors import PROCESSORS, VISIBLE
 from meshnode.git.process.input_turns import InputTurns
 from meshnode.git.process.places import RETRY_AFTER_MS, RUNS_MAX, Places
 from meshnode.git.process.priority import ProcessCrowd, standing_back
@@ -43,6 +44,7 @@ _CONFIG: Final = (
     "maintenance.auto=false",  # housekeeping is scheduled, never a side effect
     "core.hooksPath=/dev/null",
     "attr.tree=",  # git 2.43 to 2.45 look at every commit with the attributes that HEAD has just now
+    *([f"pack.threads={PROCESSORS}"] if PROCESSORS < VISIBLE else []),  # git counts all that the machine has
 )
 _HOLDING_PATHS: Final = frozenset({"diff-tree", "range-diff", "blame", "log", "archive", "merge-tree", "read-tree"})
 """What has git keep all paths of a tree or a change in memory. Ten trees of ten entries each can name a billion."""

@@ -10,14 +10,14 @@ A slow sender has no turn while git waits for it.
 from __future__ import annotations
 
 import asyncio
-import os
 from typing import Final
 
 from meshnode.base.turns import Turns
+from meshnode.config.processors import PROCESSORS
 from meshnode.git.process.running import GitProcess
 from meshnode.telemetry.access import notes_here
 
-AT_ONCE: Final = max(2, len(os.sched_getaffinity(0)))
+AT_ONCE: Final = max(2, PROCESSORS)
 TURN_MS: Final = 3_000
 """Long, so that most packs are done in one turn: the rest of one whose turn is over is indexed beside those that follow."""
 LINE_MS: Final = 30_000

@@ -9,17 +9,17 @@ Those whose readers are slow want none. In one lane for all, a short question wo
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Final
 
 from meshnode.base.errors import DeadlineExceeded, Overloaded
 from meshnode.base.turns import Turns
+from meshnode.config.processors import PROCESSORS
 from meshnode.git.process.running import GitProcess
 from meshnode.telemetry.access import notes_here
 
-RUNS_MAX: Final = max(32, 2 * len(os.sched_getaffinity(0)))
+RUNS_MAX: Final = max(32, 2 * PROCESSORS)
 RETRY_AFTER_MS: Final = 1_000
 LOOK_S: Final = 0.1
 """How often it is looked whether a process is still at work."""

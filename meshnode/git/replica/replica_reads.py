@@ -17,6 +17,7 @@ from meshnode.base.errors import Corrupt, RepositoryNotFound
 from meshnode.base.ids import BEGINNING, Generation, RefName, RefsDigest, RefValue, symbolic_target
 from meshnode.base.turns import Turns
 from meshnode.config import PushSettings
+from meshnode.config.processors import PROCESSORS
 from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.files import on_disk
@@ -32,7 +33,7 @@ log = logging.getLogger("meshnode.git")
 
 _SLOW_MS: Final = 3_600_000
 """Time for a walk over all objects; git/git's 841,000 take 7 s to list and a minute to check."""
-WALKS_AT_ONCE: Final = max(2, len(os.sched_getaffinity(0)))
+WALKS_AT_ONCE: Final = max(2, PROCESSORS)
 """Such walks that callers have asked for: more would end no sooner, and leave the node no time to keep its lease."""
 WALK_TURN_MS: Final = 10_000
 """One that takes longer lets the next one begin."""
