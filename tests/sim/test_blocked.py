@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from itertools import combinations
 from typing import cast
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -17,6 +19,7 @@ from meshnode.core.record import encode_record
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.core.scrub import Verdict
 from meshnode.engine.ground import entry_feed
+from meshnode.engine.replica.reader import Reader
 from meshnode.engine.replica.settling import WAIT_MAX_MS, WAIT_MIN_MS
 from meshnode.engine.write.git_transport import GitTransport
 from meshnode.engine.write.push_attempts import PAUSE_MS, WAIT_MS
@@ -386,6 +389,28 @@ def test_a_push_waits_a_moment_where_the_record_has_too_few_replicas(ask, listed
         await cluster.clock.sleep(3 * PAUSE_MS)
         await cluster.restart(others[0])
         assert answer in await asked
+
+    play(story)
+
+
+@pytest.mark.parametrize("slow_ms", [3 * PAUSE_MS, 2 * WAIT_MS])
+def test_what_a_push_begins_with_waits_a_moment_where_the_only_replica_in_service_is_behind(
+    slow_ms: int, monkeypatch
+) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.set_ref("n1", NAME, B)
+        began_ms, view = cluster.clock.monotonic_ms(), Reader.view_of_references
+
+        async def slow(*arguments):
+            if cluster.clock.monotonic_ms() < began_ms + slow_ms:
+                raise ReplicaBehind("this replica cannot apply what is published just now")
+            return await view(*arguments)
+
+        monkeypatch.setattr(Reader, "view_of_references", slow)
+        monkeypatch.setattr(cluster.engine("n1").router, "read_candidates", AsyncMock(return_value=["n1"]))
+        with pytest.raises(ReplicaBehind) if slow_ms > WAIT_MS else nullcontext():
+            assert f"{B} {MAIN}" in await begin_push_by(cluster, "n1", B, C)
+        assert 3 * PAUSE_MS <= cluster.clock.monotonic_ms() - began_ms <= WAIT_MS + PAUSE_MS
 
     play(story)
 

@@ -17,10 +17,12 @@ from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import (
+    Draining,
     MeshError,
     OutcomeUnknown,
     PeerUnavailable,
     ReadOnly,
+    ReplicaBehind,
     RepositoryNotFound,
 )
 from meshnode.base.ids import Generation, NodeId
@@ -91,7 +93,9 @@ class GitTransport:
     async def info_refs(self, request: TransportRequest, service: GitService) -> TransportReply:
         """The advertisement that starts a fetch or a push."""
         if service is GitService.RECEIVE_PACK and not request.is_forwarded:
-            return await retry_while_read_only(partial(self._advertise, request, service), self.site.clock)
+            return await retry_while_read_only(
+                partial(self._advertise, request, service), self.site.clock, passing=(ReadOnly, ReplicaBehind, Draining)
+            )
         return await self._advertise(request, service)
 
     async def _advertise(self, request: TransportRequest, service: GitService) -> TransportReply:

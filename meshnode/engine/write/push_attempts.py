@@ -67,13 +67,17 @@ async def retry_while_read_only(
     *,
     began_ms: int | None = None,
     may_repeat: Callable[[], bool] = lambda: True,
+    passing: tuple[type[MeshError], ...] = (ReadOnly,),
 ) -> TransportReply:
-    """Give the reply of the first attempt that finds enough consistent replicas, within `WAIT_MS` of `began_ms` or of now."""
+    """Give the reply of the first attempt that finds enough consistent replicas, within `WAIT_MS` of `began_ms` or of now.
+
+    `passing`: the errors that say it has not.
+    """
     ends_ms = (clock.monotonic_ms() if began_ms is None else began_ms) + WAIT_MS
     while True:
         try:
             return await attempt()
-        except ReadOnly:
+        except passing:
             if clock.monotonic_ms() >= ends_ms or not may_repeat():
                 raise
         await clock.sleep(PAUSE_MS)
