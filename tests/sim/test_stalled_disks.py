@@ -19,7 +19,7 @@ from meshnode.engine.write.stalls import LOOK_S, STALLED_S_MAX
 from meshnode.engine.write.url_imports import UrlImports
 from meshnode.git.disk.threads import finish_once_begun
 from meshnode.ports import Consistency, ImportSource, RefChange, WriteResult
-from meshnode.rpc.pipeline.forward import ELSEWHERE_WRITE, is_worth_elsewhere
+from meshnode.rpc.pipeline.passes import ELSEWHERE_WRITE, is_worth_elsewhere
 from tests.sim.memory_cluster import SETTINGS, MemoryCluster
 from tests.sim.plan import STALLS_FROM
 from tests.sim.pool import run_many

@@ -136,7 +136,7 @@ class _Run:
                     )
                     if self.is_abandoned:
                         break
-                    if not target.is_uploaded:  # nobody could send it again
+                    if not target.is_uploaded or attempt == ATTEMPTS_MAX:  # it may be too long to be sent again
                         await self._check_still_leader()
         raise RefConflict(
             "others keep writing to the reference or its repository; nothing was written",

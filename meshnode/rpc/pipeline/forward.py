@@ -2,13 +2,12 @@
 
     ACCESSOR  read candidates in order; a node that is behind, busy or gone makes way for the next. Where this node
               answered for the repository before, it tries without asking who else could
-    MUTATOR   write candidates in order; the next one only where the last surely wrote nothing, or a repetition
-              would be recognised. One that refuses may name the `leader`, who is asked next
+    MUTATOR   write candidates in order (`passes.py`)
 
 A write that finds too few replicas is led anew for a few seconds, as a push is.
 
 Rules: one pass over the candidates within the caller's deadline; a call that was forwarded is never forwarded
-again, so a loop is impossible; once a candidate may have written, no later refusal may promise the opposite.
+again, so a loop is impossible.
 """
 
 from __future__ import annotations
@@ -19,19 +18,11 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, Protocol
 
 from meshnode.base.errors import (
-    CatalogUnavailable,
-    Corrupt,
     DeadlineExceeded,
-    Draining,
-    Hindered,
     MeshError,
-    OutcomeUnknown,
-    Overloaded,
-    PeerUnavailable,
     QuorumLost,
     ReadOnly,
     ReplicaBehind,
-    is_machine_fault,
 )
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass
@@ -42,15 +33,9 @@ from meshnode.ports import Clock, Consistency, ConsistencyLevel, Entropy, Member
 from meshnode.rpc.pipeline.call import Answer, Call, forwarding_metadata
 from meshnode.rpc.pipeline.following import Following
 from meshnode.rpc.pipeline.method import Kind
+from meshnode.rpc.pipeline.passes import ELSEWHERE_READ, Passes, is_worth_elsewhere
 from meshnode.telemetry.logs import bind
 from meshnode.wire.reads import request_key_of
-from meshnode.wire.status import promises_nothing_written
-
-ELSEWHERE_READ: Final = (ReplicaBehind, PeerUnavailable, Draining, Overloaded, Corrupt, CatalogUnavailable, Hindered)
-"""Errors after which another replica may well answer a read."""
-ELSEWHERE_WRITE: Final = (ReplicaBehind, PeerUnavailable, Draining, QuorumLost, CatalogUnavailable, Corrupt, Hindered)
-"""Errors after which another coordinator may well manage. Not Overloaded, but for a full disk: pushes to one repository queue in one
-place on purpose, and going round that queue only makes rounds collide."""
 
 PASSING: Final = (ReplicaBehind, QuorumLost, ReadOnly)
 """Reasons of the last candidate, after which nothing was written, that may be gone in a moment."""
@@ -93,7 +78,7 @@ class Forwarder:
     ) -> None:
         self._own = own
         self._router = router
-        self._membership = membership
+        self._passes = Passes(own, router, membership)
         self._remote = remote
         self._clock = clock
         self._entropy = entropy
@@ -168,36 +153,14 @@ class Forwarder:
     async def _pass_over(
         self, name: RepositoryName, candidates: Sequence[NodeId], request: Any, call: Call, local: Local
     ) -> Answer:
-        elsewhere = ELSEWHERE_WRITE if call.method.kind is Kind.MUTATOR else ELSEWHERE_READ
-        may_have_written = False
-        asked: list[NodeId] = []
-        while candidates:
-            left = len(candidates)
-            node, *candidates = candidates
-            asked.append(node)
-            try:
-                if node == self._own:
-                    call.facts.pop("forwarded_to", None)
-                    return await local(request, call)
-                return await self._forward(node, call, left)
-            except MeshError as error:
-                self._router.note_refusal(name, node, error)
-                if isinstance(error, PeerUnavailable) and node != self._own:
-                    self._membership.suspect(node)
-                if (named := error.fields.get("leader")) in self._membership.nodes() and named not in asked:
-                    candidates = list(dict.fromkeys([NodeId(str(named)), *candidates]))
-                is_over = not candidates or not is_worth_elsewhere(error, elsewhere)
-                if call.method.kind is Kind.MUTATOR:
-                    if is_over and may_have_written and not isinstance(error, OutcomeUnknown):
-                        raise OutcomeUnknown(
-                            "an earlier attempt may have taken effect; repeat with the same request key to find out",
-                            request_key=request.request_key,
-                            last=error.message,
-                        ) from error
-                    may_have_written |= not promises_nothing_written(error)
-                if is_over:
-                    raise
-        raise AssertionError("a pass over candidates returns or raises")
+        def ask(node: NodeId, left: int) -> Awaitable[Answer]:
+            if node != self._own:
+                return self._forward(node, call, left)
+            call.facts.pop("forwarded_to", None)
+            return local(request, call)
+
+        key = request.request_key if call.method.kind is Kind.MUTATOR else None
+        return await self._passes.run(name, candidates, ask, request_key=key)
 
     async def _forward(self, node: NodeId, call: Call, left: int) -> bytes:
         """Ask `node`, leaving the candidates after it their share of the time; of a write only its end.
@@ -229,14 +192,3 @@ def asked_of(router: Router, node: NodeId, call: Call) -> AbstractContextManager
     """Have the router take note of how `node` answers a read; how long writes take says nothing of a node."""
     is_read = call.method.kind is Kind.ACCESSOR
     return router.asked(node, call.method.path) if is_read else nullcontext(lambda: None)
-
-
-def is_worth_elsewhere(error: MeshError, elsewhere: tuple[type[MeshError], ...]) -> bool:
-    """Whether another candidate may do better.
-
-    An unknown outcome that names its round is an answer the caller can follow up; one that does not comes from a
-    node that ran out of time, and another one can find out.
-    """
-    if isinstance(error, OutcomeUnknown):
-        return not error.fields.keys() & {"round", "round_id"}
-    return isinstance(error, elsewhere) or is_machine_fault(error)

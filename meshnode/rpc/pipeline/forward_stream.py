@@ -2,8 +2,8 @@
 
     long answers   another candidate is asked only while no message of the answer has been passed on
     led writes     as long answers, by the node that leads the write, with a request key for repetitions
-    uploads        another candidate is asked only while nothing but the first message has been sent: the node that
-                   takes the request says "go on" first (`auth.stream.CONTINUE_KEY`)
+    uploads        another candidate is asked while nothing but the first message has been sent: the node that takes
+                   the request says "go on" first (`auth.stream.CONTINUE_KEY`). Or when all has come and is no more than 1 MiB
 
 After that nobody else can be given the same stream, and what went wrong is the caller's to know.
 """
@@ -30,21 +30,23 @@ from meshnode.base.errors import (
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.iterators import closing
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX
 from meshnode.engine.positions.positions import UserPositions
 from meshnode.ports import Clock, Consistency, Entropy, Membership, Router
 from meshnode.rpc.pipeline.call import Answer, Call, first_message, forwarding_metadata
 from meshnode.rpc.pipeline.following import Following
 from meshnode.rpc.pipeline.forward import (
-    ELSEWHERE_READ,
-    ELSEWHERE_WRITE,
     Route,
     asked_of,
     is_read_here_first,
-    is_worth_elsewhere,
 )
+from meshnode.rpc.pipeline.passes import ELSEWHERE_READ, ELSEWHERE_WRITE, Passes, is_worth_elsewhere
 from meshnode.telemetry.logs import bind
 from meshnode.wire.reads import request_key_of
 from meshnode.wire.status import error_from_call, promises_nothing_written
+
+_MESSAGE_BYTES: Final = 512
+"""What a message takes in memory beside its content."""
 
 LocalStream = Callable[[Any, Call], AsyncIterator[Answer]]
 LocalUpload = Callable[[Any, AsyncIterator[Any], Call], Coroutine[Any, Any, Answer]]
@@ -93,7 +95,7 @@ class StreamForwarder:
     ) -> None:
         self._own = own
         self._router = router
-        self._membership = membership
+        self._passes = Passes(own, router, membership)
         self._remote = remote
         self._clock = clock
         self._entropy = entropy
@@ -142,7 +144,7 @@ class StreamForwarder:
                         yield part
                 return
             except MeshError as error:
-                self._note_failure(name, node, error)
+                self._passes.note_failure(name, node, error)
                 is_last = not candidates and not is_hint
                 if has_begun or is_last or not is_worth_elsewhere(error, ELSEWHERE_READ):
                     raise
@@ -176,7 +178,7 @@ class StreamForwarder:
                         yield part
                 return
             except MeshError as error:
-                self._note_failure(name, node, error)
+                self._passes.note_failure(name, node, error)
                 if node != self._own and not promises_nothing_written(error) and not isinstance(error, OutcomeUnknown):
                     raise OutcomeUnknown(
                         "the node that leads the write went away; repeat it with the same request key",
@@ -209,27 +211,29 @@ class StreamForwarder:
     async def _send(
         self, name: RepositoryName, candidates: Sequence[NodeId], upload: Upload, call: Call, local: LocalUpload
     ) -> Answer:
-        header, source = upload.header, _Source(upload)
-        for position, node in enumerate(candidates):
+        request_key, source = upload.header.request_key, _Source(upload)
+
+        async def ask(node: NodeId, _left: int) -> Answer:
+            if node == self._own:
+                call.facts.pop("forwarded_to", None)
+                return await local(upload.first, source.local(), call)
+            source.is_sent = False
             try:
-                if node == self._own:
-                    call.facts.pop("forwarded_to", None)
-                    return await local(upload.first, source.local(), call)
                 return await self._hand_over(node, source, call)
             except MeshError as error:
-                self._note_failure(name, node, error)
-                is_last = position + 1 == len(candidates)
-                if source.is_touched and node != self._own and not promises_nothing_written(error):
-                    if isinstance(error, OutcomeUnknown):
-                        raise
-                    raise OutcomeUnknown(
-                        "the request was sent and its answer was lost; repeat it with the same request key",
-                        request_key=header.request_key,
-                        node=node,
-                    ) from error
-                if source.is_touched or is_last or not is_worth_elsewhere(error, ELSEWHERE_WRITE):
+                if promises_nothing_written(error) or isinstance(error, OutcomeUnknown):
                     raise
-        raise AssertionError("a pass over candidates returns or raises")
+                if not source.is_sent:
+                    error.fields["is_untouched"] = True
+                    raise
+                self._passes.note_failure(name, node, error)
+                raise OutcomeUnknown(
+                    "the request was sent and its answer was lost; repeat it with the same request key",
+                    request_key=request_key,
+                    node=node,
+                ) from error
+
+        return await self._passes.run(name, candidates, ask, request_key=request_key, may_repeat=source.may_repeat)
 
     async def _pass_on(self, node: NodeId, body: bytes, call: Call, left: int) -> AsyncGenerator[Answer, None]:
         """The answer of `node`; its first message must come in time for the candidates after it to have their share.
@@ -283,20 +287,22 @@ class StreamForwarder:
         call.facts["forwarded_to"] = node
         return await self._remote.open_stream(node, call.method.path, messages, left_ms, forwarding_metadata(call))
 
-    def _note_failure(self, name: RepositoryName, node: NodeId, error: MeshError) -> None:
-        self._router.note_refusal(name, node, error)
-        if isinstance(error, PeerUnavailable) and node != self._own:
-            self._membership.suspect(node)
-
 
 class _Source:
-    """The messages of an upload: the first as often as wanted, the rest once, when somebody takes the request."""
+    """The messages of an upload: the first as often as wanted; the rest when somebody takes the request, and again where it is short."""
 
     def __init__(self, upload: Upload) -> None:
         self._first = upload.first
         self._rest = upload.rest
         self._released = asyncio.Event()
-        self.is_touched = False
+        self._kept: list[Message] = []
+        self._is_spent = False
+        self.is_sent = False
+        """Whether another node was given more than the first."""
+
+    def may_repeat(self) -> bool:
+        """Whether the next one would get all: nothing was taken yet, or all has come and is kept."""
+        return not self._is_spent
 
     def release(self) -> None:
         """Let the rest go."""
@@ -304,17 +310,27 @@ class _Source:
 
     async def local(self) -> AsyncIterator[Message]:
         """The rest, for a servicer of this node."""
-        self.is_touched = True
+        if self._kept:
+            for message in self._kept:
+                yield message
+            return
+        self._is_spent, size_bytes = True, 0
         async for message in self._rest:
+            if size_bytes <= KEPT_BYTES_MAX:
+                size_bytes += message.ByteSize() + _MESSAGE_BYTES
+                self._kept.append(message)
+            if size_bytes > KEPT_BYTES_MAX:
+                self._kept.clear()
             yield message
+        self._is_spent = size_bytes > KEPT_BYTES_MAX
 
     async def remote(self) -> AsyncIterator[bytes]:
         """All messages as bytes, for another node; what one node was promised is not sent to the next."""
         released = self._released = asyncio.Event()
         yield self._first.SerializeToString()
         await released.wait()
-        self.is_touched = True
-        async for message in self._rest:
+        self.is_sent = True
+        async for message in self.local():
             yield message.SerializeToString()
 
 

@@ -402,11 +402,9 @@ def test_damage_that_an_operation_meets_takes_its_replica_out(
     fragile.stop(leader)  # what it holds in memory and in processes is sound
     fragile.start(leader)
 
-    with pytest.raises(MeshError):
-        commit_files(own, name, put("dir/c", b"c"), node=leader)
-    wait_until(lambda: list((fragile.node_path(leader) / "damaged").iterdir()), what="the replica is set aside")
-    fragile.wait_consistent(name)
     landed = commit_files(own, name, put("dir/c", b"c"), node=leader)
+    assert landed.position.node != f"n{leader}"
+    wait_until(lambda: list((fragile.node_path(leader) / "damaged").iterdir()), what="the replica is set aside")
     fragile.wait_consistent(name)
     assert git(
         "ls-tree", "--name-only", f"{landed.oid}:dir", cwd=fragile.replica_path(leader, name)

@@ -44,11 +44,13 @@ async def test_an_operation_that_is_overtaken_where_another_node_leads_now_is_se
     assert run._attempt.await_count == 1
 
 
-@pytest.mark.parametrize(("leader", "is_uploaded"), [(N1, False), (N2, True)])
-async def test_at_the_leader_and_with_an_upload_it_is_built_again(leader, is_uploaded):
+@pytest.mark.parametrize(
+    ("leader", "is_uploaded", "end"), [(N1, False, RefConflict), (N1, True, RefConflict), (N2, True, ReplicaBehind)]
+)
+async def test_at_the_leader_and_with_an_upload_it_is_built_again(leader, is_uploaded, end):
     run = _Run(some_operations(leader), some_target(is_uploaded=is_uploaded), KEY, None, None)
     run._attempt = AsyncMock(side_effect=_Moved)
-    with pytest.raises(RefConflict):
+    with pytest.raises(end):
         await run.run(some_record())
     assert run._attempt.await_count == ATTEMPTS_MAX
 

@@ -355,3 +355,11 @@ async def test_a_named_leader_is_not_asked_twice_nor_one_that_is_no_node(named) 
     scene = Scene([N2, N3, N1], FakeRemote(errors))
     await scene.write()
     assert ([node for node, *_ in scene.remote.asked], scene.local_calls) == ([N2, N3], 1)
+
+
+@pytest.mark.parametrize(("is_untouched", "told"), [(True, QuorumLost), (False, PeerUnavailable)])
+async def test_a_node_that_was_not_reached_does_not_hide_why_a_write_was_refused(is_untouched, told) -> None:
+    away = PeerUnavailable("node did not answer", is_untouched=is_untouched)
+    scene = Scene([N1, N2], FakeRemote({N2: away}), local_error=QuorumLost("1 of 3 replicas voted"))
+    with pytest.raises(told):
+        await scene.write()

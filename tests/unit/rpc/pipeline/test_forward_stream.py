@@ -26,12 +26,14 @@ from meshnode.base.errors import (
 )
 from meshnode.base.ids import NodeId
 from meshnode.engine.ground.avoidance import BAD_MIN
+from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX
 from meshnode.v1 import ref_pb2
 from meshnode.wire.status import error_from_call
 from tests.unit.rpc.streams import Member, Step, Trio, nothing, running
 from tests.unit.wire.samples import N1, N2, N3
 
 WAIT_S = 10
+LONG = ["x" * (KEPT_BYTES_MAX // 2)] * 2
 
 
 def raising(error: MeshError) -> Step:
@@ -356,19 +358,63 @@ async def test_refusal_that_another_coordinator_cannot_better_is_final(error: Me
 
 @pytest.mark.parametrize("taker", [N1, N2])
 @pytest.mark.parametrize("error", [RefConflict("moved"), QuorumLost("no votes"), ReplicaBehind("behind")])
-async def test_refusal_after_the_body_keeps_its_promise_and_ends_the_call(error: MeshError, taker: NodeId) -> None:
+async def test_refusal_after_a_long_body_keeps_its_promise_and_ends_the_call(error: MeshError, taker: NodeId) -> None:
     async with running() as trio:
         trio.candidates(taker, N3)
         (trio.entry if taker == N1 else trio.second).worker.after_body = raising(error)
-        assert type(await failure(trio.put())) is type(error)
+        assert type(await failure(trio.put(LONG))) is type(error)
         assert asked(trio) == [taker]
 
 
-async def test_lost_answer_leaves_the_outcome_open() -> None:
+@pytest.mark.parametrize("rest", [[], ["1", "2", "3"]])
+@pytest.mark.parametrize(("taker", "last"), [(N1, N3), (N2, N3), (N2, N1)])
+async def test_short_upload_that_is_refused_after_its_body_goes_to_the_next(taker, last, rest) -> None:
+    async with running() as trio:
+        trio.candidates(taker, last)
+        (trio.entry if taker == N1 else trio.second).worker.after_body = raising(QuorumLost("no votes"))
+        assert await trio.put(rest) == last
+        assert (trio.entry if last == N1 else trio.third).worker.received == [["k", *rest]]
+
+
+async def test_short_upload_outlives_its_leader_and_keeps_its_key() -> None:
     async with running() as trio:
         trio.candidates(N2, N3)
         trio.second.worker.after_body = dying(trio.second)
-        error = await failure(trio.put())
+        assert await trio.put(key="") == "n3"
+        assert trio.third.worker.received == trio.second.worker.received
+        assert trio.membership.suspected == [N2]
+
+
+async def test_refusal_after_a_lost_answer_promises_nothing() -> None:
+    async with running() as trio:
+        trio.candidates(N2, N3)
+        trio.second.worker.after_body = dying(trio.second)
+        trio.third.worker.after_body = raising(RefConflict("moved"))
+        assert isinstance(await failure(trio.put()), OutcomeUnknown)
+
+
+async def test_refusal_after_a_node_that_died_before_the_body_is_sure() -> None:
+    async with running() as trio:
+        trio.candidates(N2, N3)
+        trio.second.worker.before_body = dying(trio.second)
+        trio.third.worker.after_body = raising(RefConflict("moved"))
+        assert isinstance(await failure(trio.put()), RefConflict)
+
+
+async def test_upload_that_has_not_all_come_is_not_sent_again() -> None:
+    async with running() as trio:
+        trio.candidates(N1, N3)
+        trio.entry.worker.in_body = raising(QuorumLost("no votes"))
+        assert isinstance(await failure(trio.put()), QuorumLost)
+        assert asked(trio) == [N1]
+
+
+@pytest.mark.parametrize("rest", [LONG, [""] * 2_100], ids=["long messages", "many"])
+async def test_lost_answer_to_a_long_upload_leaves_the_outcome_open(rest) -> None:
+    async with running() as trio:
+        trio.candidates(N2, N3)
+        trio.second.worker.after_body = dying(trio.second)
+        error = await failure(trio.put(rest))
         assert isinstance(error, OutcomeUnknown)
         assert error.fields == {"request_key": "k", "node": "n2"}
         assert asked(trio) == [N2]
@@ -386,7 +432,7 @@ async def test_node_that_dies_while_it_takes_the_body_leaves_the_outcome_open() 
     async with running() as trio:
         trio.candidates(N2, N3)
         trio.second.worker.in_body = dying(trio.second)
-        assert isinstance(await failure(trio.put()), OutcomeUnknown)
+        assert isinstance(await failure(trio.put(LONG)), OutcomeUnknown)
         assert trio.third.worker.calls == []
 
 
