@@ -39,7 +39,7 @@ def _limits(line: str, mounts: Path) -> Iterator[int]:
                 yield math.ceil(quota_us / period_us)
 
 
-VISIBLE: Final = len(os.sched_getaffinity(0))
-"""Those that it may run on."""
-PROCESSORS: Final = min(VISIBLE, find_limit() or VISIBLE)
-"""Those that it has time for, as it was when the process began."""
+MACHINE: Final = os.cpu_count() or 1
+"""All that there are, as git counts them."""
+PROCESSORS: Final = min(len(os.sched_getaffinity(0)), find_limit() or MACHINE)
+"""Those that it may run on and has time for, as it was when the process began."""

@@ -47,19 +47,23 @@ def test_a_machine_that_tells_of_no_groups_has_no_limit(tmp_path):
 
 
 IN_A_CONTAINER = """
-import asyncio, os, pathlib
-files = {"/proc/self/cgroup": b"0::/", "/sys/fs/cgroup/cpu.max": b"300000 100000"}
+import asyncio, os, pathlib, sys
+files = {"/proc/self/cgroup": b"0::/", "/sys/fs/cgroup/cpu.max": b"%d 1" % int(sys.argv[1])}
 read = pathlib.Path.read_bytes
 pathlib.Path.read_bytes = lambda path: files.get(str(path)) or read(path)
-os.sched_getaffinity = lambda _: range(64)
+os.sched_getaffinity = lambda _: range(int(sys.argv[2]))
+os.cpu_count = lambda: int(sys.argv[3])
 from meshnode.git.process import command, input_turns
 threads = asyncio.run(command.GitCommands().run(["config", "pack.threads"], git_dir=None))
 print(input_turns.AT_ONCE, threads.stdout.decode())
 """
 
 
-def test_three_processors_of_sixty_four_index_three_packs_at_once_and_git_is_told():
-    done = subprocess.run(
-        [sys.executable, "-c", IN_A_CONTAINER], capture_output=True, text=True, check=True, timeout=120
-    )
-    assert done.stdout.split() == ["3", "3"]
+@pytest.mark.parametrize(
+    ("limit_affinity_machine", "packs_threads"),
+    [("3 64 64", "3 3"), ("-1 3 64", "3 3"), ("32 64 64", "32 20"), ("6 8 8", "6 4"), ("-1 8 8", "8")],
+)
+def test_packs_at_once_and_threads_of_git_go_by_the_part_of_the_machine(limit_affinity_machine, packs_threads):
+    command = [sys.executable, "-c", IN_A_CONTAINER, *limit_affinity_machine.split()]
+    done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=120)
+    assert done.stdout.split() == packs_threads.split()

@@ -32,19 +32,21 @@ from typing import Final
 
 from meshnode.base.errors import NO_GIT_NOW, MeshError, Overloaded
 from meshnode.base.quick_dataclass import dataclass
-from meshnode.config.processors import PROCESSORS, VISIBLE
+from meshnode.config.processors import MACHINE, PROCESSORS
 from meshnode.git.process.input_turns import InputTurns
 from meshnode.git.process.places import RETRY_AFTER_MS, RUNS_MAX, Places
 from meshnode.git.process.priority import ProcessCrowd, standing_back
 from meshnode.git.process.running import GitProcess, OnStderr
 
+_THREADS: Final = min(PROCESSORS, MACHINE // 2, 20)
+"""For packs, on a part of a machine. No more than `index-pack` would take of all of it: each thread holds bases of its own."""
 _CONFIG: Final = (
     "safe.directory=*",  # the data directory is ours by configuration, whoever owns its files
     "gc.auto=0",
     "maintenance.auto=false",  # housekeeping is scheduled, never a side effect
     "core.hooksPath=/dev/null",
     "attr.tree=",  # git 2.43 to 2.45 look at every commit with the attributes that HEAD has just now
-    *([f"pack.threads={PROCESSORS}"] if PROCESSORS < VISIBLE else []),  # git counts all that the machine has
+    *([f"pack.threads={_THREADS}"] if PROCESSORS < MACHINE else []),
 )
 _HOLDING_PATHS: Final = frozenset({"diff-tree", "range-diff", "blame", "log", "archive", "merge-tree", "read-tree"})
 """What has git keep all paths of a tree or a change in memory. Ten trees of ten entries each can name a billion."""
