@@ -12,7 +12,16 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from meshnode.base.errors import Corrupt, Hindered, InvalidRequest, MeshError, Overloaded, ReadOnly, ReplicaBehind
+from meshnode.base.errors import (
+    Corrupt,
+    Draining,
+    Hindered,
+    InvalidRequest,
+    MeshError,
+    Overloaded,
+    ReadOnly,
+    ReplicaBehind,
+)
 from meshnode.base.ids import NodeId, ObjectId, RefName, RepositoryName
 from meshnode.core.keys import record_key
 from meshnode.core.record import encode_record
@@ -393,9 +402,10 @@ def test_a_push_waits_a_moment_where_the_record_has_too_few_replicas(ask, listed
     play(story)
 
 
+@pytest.mark.parametrize("refusal", [ReplicaBehind, Draining])
 @pytest.mark.parametrize("slow_ms", [3 * PAUSE_MS, 2 * WAIT_MS])
-def test_what_a_push_begins_with_waits_a_moment_where_the_only_replica_in_service_is_behind(
-    slow_ms: int, monkeypatch
+def test_what_a_push_begins_with_waits_a_moment_where_the_only_replica_in_service_refuses(
+    refusal, slow_ms: int, monkeypatch
 ) -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.set_ref("n1", NAME, B)
@@ -403,12 +413,12 @@ def test_what_a_push_begins_with_waits_a_moment_where_the_only_replica_in_servic
 
         async def slow(*arguments):
             if cluster.clock.monotonic_ms() < began_ms + slow_ms:
-                raise ReplicaBehind("this replica cannot apply what is published just now")
+                raise refusal("not just now")
             return await view(*arguments)
 
         monkeypatch.setattr(Reader, "view_of_references", slow)
         monkeypatch.setattr(cluster.engine("n1").router, "read_candidates", AsyncMock(return_value=["n1"]))
-        with pytest.raises(ReplicaBehind) if slow_ms > WAIT_MS else nullcontext():
+        with pytest.raises(refusal) if slow_ms > WAIT_MS else nullcontext():
             assert f"{B} {MAIN}" in await begin_push_by(cluster, "n1", B, C)
         assert 3 * PAUSE_MS <= cluster.clock.monotonic_ms() - began_ms <= WAIT_MS + PAUSE_MS
 
