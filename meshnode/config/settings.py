@@ -158,7 +158,8 @@ class LimitSettings:
     """`[limits]`: bounds of work in progress."""
 
     packs_per_repository: int = 16
-    """Upload-packs and receive-packs at once on one repository; more wait, then get 429. Listings of references have as many places again."""
+    """Upload-packs and receive-packs at once on one repository; more wait, then get 429. Listings of references have as many places again;
+    over gRPC only those that begin in the first message, so not from a sidecar."""
     packs_per_node: int = 64
     """Upload-packs and receive-packs at once on the node."""
     queue_per_repository: int = 64
