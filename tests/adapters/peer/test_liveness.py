@@ -192,9 +192,9 @@ def test_a_node_is_not_silent_while_it_answers_the_calls_that_a_health_call_stan
 @pytest.mark.parametrize("kind", ["unary", "pack"])
 async def test_any_answer_spares_the_health_call(way: Way, kind: str) -> None:
     watched = await way.peers._channels.to(N2)
-    before = watched._answers
+    before = watched._watch._answers
     await CALLS[kind](way)
-    assert watched._answers == before + 1
+    assert watched._watch._answers == before + 1
 
 
 async def test_a_node_that_has_lost_its_lease_is_waited_for_less(way: Way) -> None:
