@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import grpc
@@ -42,7 +43,7 @@ KEEPALIVE_MS: Final = 5_000
 """How long a connection with calls may be silent before it is probed."""
 
 KEEPALIVE_TIMEOUT_MS: Final = 3_000
-"""How long a probe may stay unanswered before the connection is given up."""
+"""How long the other machine may leave bytes unacknowledged before the connection is given up. For a process that hangs: `auth/silence.py`."""
 
 BULK_BYTES_MIN: Final = 512 << 10
 """A request of this length goes with the streams."""
@@ -115,6 +116,7 @@ class SignedChannel:
         (`auth/sessions.py`); for applications. `has_bulk_apart`: streams and long requests have a second connection, so that on
         a full link no vote or health call waits behind a pack; for nodes.
         """
+        self._dial = partial(_open, target, credentials)
         options = channel_options(connect_ms)
         self._clock = clock
         self._trust = Trust(
@@ -125,9 +127,9 @@ class SignedChannel:
             clock=clock,
             has_sessions=has_sessions,
         )
-        self._channel = self._bulk = _open(target, credentials, options)
+        self._channel = self._bulk = self._dial(options)
         if has_bulk_apart:
-            self._bulk = _open(target, credentials, options)
+            self._bulk = self._dial(options)
         self._warmed_ms = clock.monotonic_ms()
         self._warming: asyncio.Task[None] | None = None
         self.target = target

@@ -31,7 +31,7 @@ from meshnode.engine.ground.system import SystemClock
 from meshnode.wire.status import error_from_call, is_turned_away, promises_nothing_written
 
 CALL_MS: Final = 30_000
-"""One node's time for an answer; a node that hangs is found sooner, by gRPC's keep-alive."""
+"""One node's time for an answer; a node that hangs is found sooner (`auth/pinned.py`)."""
 
 M = TypeVar("M", bound=Message)
 T = TypeVar("T")
