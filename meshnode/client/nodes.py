@@ -83,31 +83,39 @@ class Nodes:
         self._credentials = credentials
         self._has_sessions = has_sessions
         self._clock = SystemClock()
-        self._addresses = [(_target(address, credentials), _checked(address)) for address in addresses]
-        random.shuffle(self._addresses)  # spreads clients over nodes
+        checked = [(_target(address, credentials), _checked(address)) for address in addresses]
+        random.shuffle(checked)  # spreads clients over nodes, and over the addresses of one
+        self._addresses = {NodeId(address.node): (target, address) for target, address in checked}
+        self._order = list(self._addresses)
         self._channels: dict[NodeId, SignedChannel] = {}
         self._failed_ms: dict[str, int] = {}
 
     def in_order(self) -> Iterator[SignedChannel]:
         """Every node's channel, those that failed last at the end."""
-        for target, address in list(self._addresses):
-            yield self._channel(target, address)
+        for node in list(self._order):
+            yield self.channel_to(node)
 
     def by_rank(self, name: str, *, is_write: bool) -> Iterator[SignedChannel]:
-        """Every node's channel: whoever most likely leads the repository first for a write, last for a read. Those that failed
+        """Every node's channel, in the order of `ranked`."""
+        for node in self.ranked(name, is_write=is_write):
+            yield self.channel_to(node)
+
+    def ranked(self, name: str, *, is_write: bool) -> list[NodeId]:
+        """Every node: whoever most likely leads the repository first for a write, last for a read. Those that failed
         lately come behind all others.
         """
         since_ms = self._clock.monotonic_ms() - FAILED_MS
-        ranked = sorted(self._addresses, key=lambda entry: leader_rank(name, entry[1].node), reverse=not is_write)
-        ranked.sort(key=lambda entry: self._failed_ms.get(entry[1].node, since_ms) > since_ms)
-        for target, address in ranked:
-            yield self._channel(target, address)
+        ranked = sorted(self._order, key=lambda node: leader_rank(name, node), reverse=not is_write)
+        return sorted(ranked, key=lambda node: self._failed_ms.get(node, since_ms) > since_ms)
 
     def put_last(self, channel: SignedChannel) -> None:
         """Ask this one after all others next time."""
-        node = self.node_of(channel)
+        self.note_failed(self.node_of(channel))
+
+    def note_failed(self, node: NodeId) -> None:
+        """The same by its id."""
         self._failed_ms[node] = self._clock.monotonic_ms()
-        self._addresses.sort(key=lambda entry: entry[1].node == node)
+        self._order.sort(key=lambda other: other == node)
 
     def node_of(self, channel: SignedChannel) -> NodeId:
         """Whose channel it is."""
@@ -119,10 +127,11 @@ class Nodes:
         for channel in channels:
             await channel.close()
 
-    def _channel(self, target: str, address: NodeAddress) -> SignedChannel:
-        node = parse_node_id(address.node)
+    def channel_to(self, node: NodeId) -> SignedChannel:
+        """The channel to one of the nodes."""
         channel = self._channels.get(node)
         if channel is None:
+            target, address = self._addresses[node]
             channel = self._channels[node] = open_pinned_channel(
                 target,
                 node,

@@ -11,14 +11,13 @@ for "at least" a generation is handed on as one that asks for the newest.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, TypeVar
 
 import grpc
 
-from meshnode.auth.channel import CallFailed, SignedChannel
+from meshnode.auth.channel import CallFailed
 from meshnode.auth.keys import PrivateKey
-from meshnode.auth.pinned import open_pinned_channel
 from meshnode.auth.registry import application_issuer
 from meshnode.auth.stream import SignedStream
 from meshnode.auth.tokens import TokenSigner
@@ -26,6 +25,7 @@ from meshnode.base.errors import Draining, MeshError, PeerUnavailable, ReplicaBe
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass, replace
 from meshnode.client import MeshClient, NodeAddress
+from meshnode.client.nodes import Nodes
 from meshnode.config import LimitSettings
 from meshnode.engine.ground.kept_body import KeptBody
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
@@ -61,7 +61,6 @@ class Cluster:
     """Signed calls to the nodes of one cluster."""
 
     def __init__(self, access: ClusterAccess, limits: LimitSettings, clock: Clock) -> None:
-        self.nodes: Final = [NodeId(address.node) for address in access.addresses]
         self.api: Final = MeshClient(
             access.addresses,
             key=access.key,
@@ -71,24 +70,22 @@ class Cluster:
             is_routing=True,
         )
         signer = TokenSigner(application_issuer(access.application), access.key, clock)
-        self._channels: dict[NodeId, SignedChannel] = {
-            NodeId(address.node): open_pinned_channel(
-                address.url.partition("://")[2],
-                NodeId(address.node),
-                (address.public_key, *address.other_keys),
-                signer=signer,
-                credentials=access.credentials if address.url.startswith("https:") else None,
-                clock=clock,
-            )
-            for address in access.addresses
-        }
+        self._nodes = Nodes(access.addresses, signer, access.credentials)
         self._limits = limits
 
     async def close(self) -> None:
         """Close all connections."""
         await self.api.close()
-        for channel in self._channels.values():
-            await channel.close()
+        await self._nodes.close()
+
+    def candidates(self, name: str, *, is_write: bool) -> list[NodeId]:
+        """The nodes in the order in which they are asked: a write goes to its likely leader, a read to another one."""
+        return self._nodes.ranked(name, is_write=is_write)
+
+    def note_refusal(self, node: NodeId, error: MeshError) -> None:
+        """Ask a node last for a while that is away or out of service."""
+        if isinstance(error, PeerUnavailable | Draining):
+            self._nodes.note_failed(node)
 
     # ------------------------------------------------------------ git's own protocol: implements `ports.Transport`
 
@@ -98,32 +95,37 @@ class Cluster:
 
     async def info_refs(self, request: TransportRequest, service: GitService) -> TransportReply:
         """The advertisement that starts a fetch or a push."""
-        return await self.first_of_nodes(lambda node: self._transport.info_refs(node, request, service))
+        ask = partial(self._transport.info_refs, request=request, service=service)
+        return await self.first_of_nodes(request.name, ask, is_write=False)
 
     async def upload_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
         """One stateless upload-pack request."""
-        return await self.first_of_nodes(lambda node: self._transport.upload_pack(node, request, body))
+        ask = partial(self._transport.upload_pack, request=request, body=body)
+        return await self.first_of_nodes(request.name, ask, is_write=False)
 
     async def receive_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
         """One push. A small one is read first, as nodes ask for it before they know whether they can have it led."""
-        if request.is_small:
-            kept = KeptBody(body)
-            if await kept.complete() and kept.size_bytes <= SMALL_BYTES_MAX:
-                return await self.first_of_nodes(lambda node: self._transport.receive_pack(node, request, kept.again()))
+        kept = KeptBody(body)
+        if request.is_small and not (await kept.complete() and kept.size_bytes <= SMALL_BYTES_MAX):
             request, body = replace(request, is_small=False), kept.going_on()  # it came compressed, or broke off
-        return await self.first_of_nodes(lambda node: self._transport.receive_pack(node, request, body))
+
+        def ask(node: NodeId) -> Awaitable[TransportReply]:
+            return self._transport.receive_pack(node, request, kept.again() if request.is_small else body)
+
+        return await self.first_of_nodes(request.name, ask, is_write=True)
 
     # ------------------------------------------------------------ calls of others, handed on
 
-    async def first_of_nodes(self, ask: Callable[[NodeId], Awaitable[T]]) -> T:
+    async def first_of_nodes(self, name: str, ask: Callable[[NodeId], Awaitable[T]], *, is_write: bool) -> T:
         """Ask node after node, for as long as the one before surely did nothing. Raises what the last one said."""
         last: MeshError = PeerUnavailable("the cluster has no nodes", is_untouched=True)
-        for node in self.nodes:
+        for node in self.candidates(name, is_write=is_write):
             try:
                 return await ask(node)
             except (PeerUnavailable, Draining, ReplicaBehind) as error:
                 last = error
-                if not isinstance(error, Draining) and error.fields.get("is_untouched") is not True:
+                self.note_refusal(node, error)
+                if not error.fields.get("is_untouched", isinstance(error, Draining)):
                     raise
         raise last
 
@@ -131,7 +133,7 @@ class Cluster:
         self, node: NodeId, method: str, body: bytes, metadata: Sequence[tuple[str, str]], *, timeout_ms: int
     ) -> bytes:
         """Hand a unary call to `node`; its answer's bytes. Raises what it raised, or PeerUnavailable."""
-        channel = self._channel(node)
+        channel = self._nodes.channel_to(node)
         try:
             return await channel.unary(method, _as_newest(method, body), timeout_ms=timeout_ms, metadata=metadata)
         except CallFailed as failed:
@@ -147,13 +149,7 @@ class Cluster:
     ) -> SignedStream:
         """A stream to `node`; the caller closes it and maps its errors."""
         sent = _as_newest(method, messages) if isinstance(messages, bytes) else messages
-        return self._channel(node).stream(method, sent, timeout_ms=timeout_ms, metadata=metadata)
-
-    def _channel(self, node: NodeId) -> SignedChannel:
-        channel = self._channels.get(node)
-        if channel is None:
-            raise PeerUnavailable("the cluster has no such node", node=node, is_untouched=True)
-        return channel
+        return self._nodes.channel_to(node).stream(method, sent, timeout_ms=timeout_ms, metadata=metadata)
 
 
 def _header(request: TransportRequest) -> transport_pb2.TransportHeader:

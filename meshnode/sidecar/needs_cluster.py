@@ -12,7 +12,7 @@ from meshnode.ports import Clock, RefChange, WriteResult
 from meshnode.rpc.pipeline.call import Answer, Call, forwarding_metadata
 from meshnode.rpc.pipeline.forward import Route
 from meshnode.rpc.pipeline.forward_stream import StreamForwarder, upload_of
-from meshnode.rpc.pipeline.method import Method, methods_of
+from meshnode.rpc.pipeline.method import Kind, Method, methods_of
 from meshnode.rpc.pipeline.server import SERVICES
 from meshnode.sidecar.cluster import Cluster, asked_of
 from meshnode.sidecar.switchboard import Switchboard
@@ -46,7 +46,7 @@ class NeedsCluster:
         cluster = clusters[0]
         if cluster is None or None in clusters:  # what the cluster has by a name of here is another repository
             raise refusal(method)
-        return await hand_on(self._switchboard, cluster, call, self._clock)
+        return await hand_on(self._switchboard, cluster, names[0], call, self._clock)
 
     async def _hand_on_upload(self, method: Method, requests: AsyncIterator[Any], call: Call) -> Answer:
         async def refuse(_first: Any, _rest: AsyncIterator[Any], _call: Call) -> Answer:
@@ -63,8 +63,8 @@ def _names_in(asked: Any, method: Method) -> list[RepositoryName]:
     return [parse_repository_name(getattr(asked, one)) for one in fields if one in asked.DESCRIPTOR.fields_by_name]
 
 
-async def hand_on(switchboard: Switchboard, cluster: Cluster, call: Call, clock: Clock) -> bytes:
-    """What the cluster answers to a unary call. Raises MeshError: what it said."""
+async def hand_on(switchboard: Switchboard, cluster: Cluster, name: str, call: Call, clock: Clock) -> bytes:
+    """What the cluster answers to a unary call about a repository. Raises MeshError: what it said."""
 
     async def ask(node: NodeId) -> bytes:
         left_ms = call.deadline_ms - clock.monotonic_ms()
@@ -74,7 +74,7 @@ async def hand_on(switchboard: Switchboard, cluster: Cluster, call: Call, clock:
         metadata = forwarding_metadata(call)
         return await switchboard.forward_unary(node, call.method.path, call.body, metadata, timeout_ms=left_ms)
 
-    return await cluster.first_of_nodes(ask)
+    return await cluster.first_of_nodes(name, ask, is_write=call.method.kind is Kind.MUTATOR)
 
 
 async def _refuse_stream(_requests: AsyncIterator[Any], call: Call) -> AsyncIterator[Answer]:

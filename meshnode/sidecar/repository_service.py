@@ -53,7 +53,7 @@ class SidecarRepositories:
             if await self._repositories.find_place(name) is not None:
                 raise RepositoryExists("the name is taken", name=name)
             raise refusal(call.method)
-        return await hand_on(self._switchboard, cluster, call, self._clock)
+        return await hand_on(self._switchboard, cluster, name, call, self._clock)
 
     async def get(self, request: repository_pb2.GetRequest, call: Call) -> Answer:
         """What can be said of a repository."""
@@ -68,7 +68,7 @@ class SidecarRepositories:
         name = parse_repository_name(request.name)
         cluster = await self._switchboard.cluster_of(name)
         if cluster is not None:
-            return await hand_on(self._switchboard, cluster, call, self._clock)
+            return await hand_on(self._switchboard, cluster, name, call, self._clock)
         return repository_pb2.ExistsResponse(exists=await self._repositories.find_place(name) is not None)
 
     async def list(self, request: repository_pb2.ListRequest, _: Call) -> Answer:

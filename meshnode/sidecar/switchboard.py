@@ -67,22 +67,28 @@ class Switchboard:
         return self.cluster is None
 
     def note_refusal(self, name: RepositoryName, node: NodeId, error: MeshError) -> None:
-        """Nothing follows from it."""
+        """Have the cluster's nodes asked in an order that goes by it."""
+        del name
+        if self.cluster is not None and node != self._own:
+            self.cluster.note_refusal(node, error)
 
     def asked(self, node: NodeId, method: str) -> AbstractContextManager[Callable[[], None]]:
-        """Nothing follows from it either."""
+        """Nothing follows from it."""
         del node, method
         return nullcontext(lambda: None)
 
     async def read_candidates(self, name: RepositoryName, consistency: Consistency) -> list[NodeId]:
         """Who answers a read."""
         del consistency
-        return await self.write_candidates(name)
+        return await self._candidates(name, is_write=False)
 
     async def write_candidates(self, name: RepositoryName) -> list[NodeId]:
         """Who takes a write; this sidecar refuses it."""
+        return await self._candidates(name, is_write=True)
+
+    async def _candidates(self, name: RepositoryName, *, is_write: bool) -> list[NodeId]:
         cluster = await self.cluster_of(name)
-        return [self._own] if cluster is None else cluster.nodes
+        return [self._own] if cluster is None else cluster.candidates(name, is_write=is_write)
 
     async def forward_unary(
         self, node: NodeId, method: str, body: bytes, metadata: Sequence[tuple[str, str]], *, timeout_ms: int

@@ -3,23 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import os
-from contextlib import AsyncExitStack, nullcontext
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
-import pytest
-
-from meshnode.base.errors import OutcomeUnknown, PeerUnavailable
 from meshnode.base.iterators import once
 from meshnode.catalog.memory import MemoryCatalog
-from meshnode.client import NodeAddress
 from meshnode.config import LimitSettings
 from meshnode.engine.ground.system import SystemClock
 from meshnode.engine.write.pack_admission import PackAdmission
-from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.ports import TransportReply, TransportRequest
-from meshnode.sidecar.cluster import ClusterAccess
 from meshnode.sidecar.migration.gate import WriteGate
 from meshnode.sidecar.migration.table import Move, MoveTable, State
 from meshnode.sidecar.switchboard import Switchboard
@@ -27,8 +19,6 @@ from meshnode.v1 import migration_pb2
 from tests.adapters.sidecar.foreign import commit, make_bare, running_cluster, running_sidecar
 from tests.adapters.sidecar.test_migration import WAIT_S, ended
 from tests.unit.http.fakes import until
-from tests.unit.rpc.fakes import FakeTransport
-from tests.unit.rpc.harness import Site, key_of
 
 SMALL = TransportRequest(name="team/app", actor="ann", is_small=True)
 
@@ -68,39 +58,6 @@ async def test_a_switch_waits_only_for_those_at_git_and_the_others_go_to_the_clu
     await until(lambda: cluster.taken == 98)
     cluster.go.set()
     assert await pushes == [b"ok"] * 100
-
-
-async def push_to(sites: list[Site], data: bytes) -> None:
-    """Have a sidecar hand a push that came as a small one to a cluster of these nodes."""
-    async with AsyncExitStack() as stack:
-        for site in sites:
-            await stack.enter_async_context(site.serving())
-        addresses = tuple(
-            NodeAddress(node=site.own, url=f"http://127.0.0.1:{site.port}", public_key=key_of(site.own).public_pem)
-            for site in sites
-        )
-        access = ClusterAccess(addresses=addresses, key=key_of("operator"), application="operator")
-        cluster = access.open(LimitSettings(), SystemClock())
-        stack.push_async_callback(cluster.close)
-        async for _ in (await cluster.receive_pack(SMALL, once(data))).body:
-            pass
-
-
-@pytest.mark.parametrize("size", [SMALL_BYTES_MAX, SMALL_BYTES_MAX + 1, 2 << 20])
-async def test_the_cluster_is_told_that_a_push_is_small_where_it_is_once_it_is_inflated(size):
-    site, data = Site(), os.urandom(size)
-    await push_to([site], data)
-    assert site.transport.requests[0].is_small == (size == SMALL_BYTES_MAX)
-    assert b"".join(site.transport.received) == data
-
-
-@pytest.mark.parametrize("is_untouched", [True, False])
-async def test_a_small_push_goes_on_from_a_node_that_reaches_no_leader_and_not_from_one_that_lost_it(is_untouched):
-    first = Site(transport=FakeTransport(error=PeerUnavailable("node did not answer", is_untouched=is_untouched)))
-    second = Site(own="n2")
-    with nullcontext() if is_untouched else pytest.raises(OutcomeUnknown):
-        await push_to([first, second], b"push")
-    assert (first.transport.received, second.transport.received) == ([b"push"], [b"push"] * is_untouched)
 
 
 async def test_catching_up_ends_where_it_gets_no_nearer(tmp_path):

@@ -17,7 +17,7 @@ METHODS = {method.name: method for method in methods_of(SERVICES[SERVICE])}
 
 
 class Cluster:
-    async def first_of_nodes(self, _ask):
+    async def first_of_nodes(self, _name, _ask, **_):
         return b"done"
 
 
