@@ -51,9 +51,11 @@ class GrpcTransport:
         message = pb.InfoRefsRequest(header=self._header(request), service=service.value)
         return await self._open(node, "InfoRefs", _Held(message.SerializeToString(), None), self._limits.unary_ms_max)
 
-    async def upload_pack(self, node: NodeId, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
-        """One upload-pack request, answered by `node`."""
-        held = _Held(pb.TransportChunk(header=self._header(request)).SerializeToString(), body)
+    async def upload_pack(
+        self, node: NodeId, request: TransportRequest, body: AsyncIterator[bytes], *, ahead: bytes = b""
+    ) -> TransportReply:
+        """One upload-pack request, answered by `node`. `ahead`: what comes before `body`; it goes with the header."""
+        held = _Held(pb.TransportChunk(header=self._header(request), data=ahead).SerializeToString(), body)
         return await self._open(node, "UploadPack", held, self._limits.fetch_ms_max)
 
     async def receive_pack(self, node: NodeId, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:

@@ -28,13 +28,16 @@ from meshnode.client import MeshClient, NodeAddress
 from meshnode.client.nodes import Nodes
 from meshnode.config import LimitSettings
 from meshnode.engine.ground.kept_body import KeptBody
+from meshnode.engine.write.begun_answer import begun
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
+from meshnode.git.protocol.fetch_request import is_listing
 from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.ports import Clock, GitService, TransportReply, TransportRequest
 from meshnode.rpc.pipeline.method import Kind, Method, methods_of
 from meshnode.rpc.pipeline.server import SERVICES
 from meshnode.v1 import common_pb2, transport_pb2
 from meshnode.wire.status import error_from_call
+from meshnode.wire.transport import CHUNK_BYTES_MAX
 
 T = TypeVar("T")
 
@@ -99,8 +102,21 @@ class Cluster:
         return await self.first_of_nodes(request.name, ask, is_write=False)
 
     async def upload_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
-        """One stateless upload-pack request."""
-        ask = partial(self._transport.upload_pack, request=request, body=body)
+        """One stateless upload-pack request. A node that fails before it has said anything is passed over for the next."""
+        kept = KeptBody(body)
+
+        async def ask(node: NodeId) -> TransportReply:
+            rest = kept.going_on()
+            ahead = await anext(rest, b"")  # by it the node knows a listing of references, which waits behind no clone
+            if not is_listing(ahead) or len(ahead) > CHUNK_BYTES_MAX:
+                ahead, rest = b"", kept.going_on()
+            try:
+                reply = await self._transport.upload_pack(node, request, rest, ahead=ahead)
+                return replace(reply, body=await begun(reply.body))
+            except (PeerUnavailable, Draining, ReplicaBehind) as error:
+                error.fields["is_untouched"] = kept.can_go_on()
+                raise
+
         return await self.first_of_nodes(request.name, ask, is_write=False)
 
     async def receive_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:

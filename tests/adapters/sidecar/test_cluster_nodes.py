@@ -13,7 +13,9 @@ from meshnode.base.iterators import once
 from meshnode.client import NodeAddress
 from meshnode.config import LimitSettings
 from meshnode.core.placement import leader_rank
+from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX
 from meshnode.engine.ground.system import SystemClock
+from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.ports import GitService, TransportReply, TransportRequest
 from meshnode.sidecar.cluster import Cluster, ClusterAccess
@@ -77,3 +79,26 @@ async def test_a_node_that_was_out_of_service_is_not_asked_first_again():
         for _ in range(3):
             await read(await cluster.info_refs(FETCH, GitService.UPLOAD_PACK))
     assert (len(first.transport.requests), len(second.transport.requests)) == (1, 3)
+
+
+class FailsAfterReading(FakeTransport):
+    async def _echo(self, body):
+        self.received += [data async for data in body]
+        raise PeerUnavailable("node did not answer")
+        yield b""
+
+
+@pytest.mark.parametrize("size", [0, 10, 5_000, KEPT_BYTES_MAX + 1])
+async def test_a_fetch_goes_on_from_a_node_that_fails_before_its_answer_unless_it_was_too_long_to_keep(size):
+    first, second, data = Site(own=OTHER, transport=FailsAfterReading()), Site(own=LEADER), os.urandom(size)
+    is_kept = size <= KEPT_BYTES_MAX
+    async with cluster_of(first, second) as cluster:
+        with nullcontext() if is_kept else pytest.raises(PeerUnavailable):
+            await read(await cluster.upload_pack(FETCH, once(data)))
+    assert (b"".join(first.transport.received), b"".join(second.transport.received)) == (data, data * is_kept)
+
+
+async def test_a_listing_of_references_waits_behind_no_clone():
+    site = Site(packs=PackAdmission(LimitSettings(packs_per_repository=1)))
+    async with cluster_of(site) as cluster, site.packs.place(FETCH.name, "bob"):
+        assert await read(await cluster.upload_pack(FETCH, once(b"0014command=ls-refs\n0000"))) == b"got 24"
