@@ -1,7 +1,7 @@
 """One pass over the nodes that may answer a call: who is asked next, and what the caller is told in the end.
 
 A write goes to the next one only where the last surely wrote nothing, or a repetition would be recognised. One that refuses may name
-the `leader`, who is asked next. Once a candidate may have written, no later refusal may promise the opposite.
+the `leader`, who is asked next; where that one cannot, as at its stop, the first leads after all, and is asked again. Once a candidate may have written, no later refusal may promise the opposite.
 """
 
 from __future__ import annotations
@@ -33,6 +33,8 @@ ELSEWHERE_READ: Final = (ReplicaBehind, PeerUnavailable, Draining, Overloaded, C
 ELSEWHERE_WRITE: Final = (ReplicaBehind, PeerUnavailable, Draining, QuorumLost, CatalogUnavailable, Corrupt, Hindered)
 """Errors after which another coordinator may well manage. Not Overloaded, but for a full disk: pushes to one repository queue in one
 place on purpose, and going round that queue only makes rounds collide."""
+ASKS_MAX: Final = 3
+"""How often a node is asked that gives way to a leader."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,8 +70,8 @@ class Passes:
                 return await ask(node, len(candidates) + 1)
             except MeshError as error:
                 self.note_failure(name, node, error)
-                if (named := error.fields.get("leader")) in self.membership.nodes() and named not in asked:
-                    candidates = list(dict.fromkeys([NodeId(str(named)), *candidates]))
+                if (named := error.fields.get("leader")) in self.membership.nodes():
+                    candidates = _after_giving_way(NodeId(str(named)), asked, candidates)
                 is_away = isinstance(error, PeerUnavailable)
                 if candidates and may_repeat() and is_worth_elsewhere(error, elsewhere):
                     may_have_written |= request_key is not None and not promises_nothing_written(error)
@@ -91,6 +93,13 @@ class Passes:
         self.router.note_refusal(name, node, error)
         if isinstance(error, PeerUnavailable) and node != self.own:
             self.membership.suspect(node)
+
+
+def _after_giving_way(leader: NodeId, asked: list[NodeId], candidates: Sequence[NodeId]) -> list[NodeId]:
+    """Who is still to be asked when the last one has named `leader`. Any third node would only lose against these two."""
+    named = [leader] if leader in candidates or leader not in asked else []
+    again = asked[-1:] if asked.count(asked[-1]) < ASKS_MAX else []
+    return list(dict.fromkeys([*named, *again, *candidates]))
 
 
 def is_worth_elsewhere(error: MeshError, elsewhere: tuple[type[MeshError], ...]) -> bool:

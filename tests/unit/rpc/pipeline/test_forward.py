@@ -29,6 +29,7 @@ from meshnode.engine.write.push_attempts import PAUSE_MS, WAIT_MS
 from meshnode.rpc.pipeline.call import Call
 from meshnode.rpc.pipeline.forward import Forwarder, Route
 from meshnode.rpc.pipeline.method import Method, methods_of
+from meshnode.rpc.pipeline.passes import ASKS_MAX
 from meshnode.rpc.pipeline.server import SERVICES
 from meshnode.v1 import common_pb2, ref_pb2
 from tests.unit.rpc.fakes import FakeMembership, FakeRouter, SystemClock, SystemEntropy
@@ -349,12 +350,19 @@ async def test_the_leader_that_a_refusal_names_is_asked_next(candidates) -> None
     assert (scene.local_calls, scene.clock.slept_ms) == (0, 0)
 
 
-@pytest.mark.parametrize("named", [N2, "stranger"])
-async def test_a_named_leader_is_not_asked_twice_nor_one_that_is_no_node(named) -> None:
-    errors = {N2: ReplicaBehind("another node leads", leader=N3), N3: ReplicaBehind("another node leads", leader=named)}
-    scene = Scene([N2, N3, N1], FakeRemote(errors))
+@pytest.mark.parametrize(
+    ("candidates", "of_n3", "asked"),
+    [
+        ([N3, N2, N1], Draining("node stops"), [N3, N2, N2, N2]),
+        ([N2, N3, N1], Draining("node stops"), [N2, N3, N2, N2]),
+        ([N2, N3, N1], ReplicaBehind("another node leads", leader=N2), [N2, N3] * ASKS_MAX),
+        ([N3, N1], ReplicaBehind("another node leads", leader="stranger"), [N3]),
+    ],
+)
+async def test_who_gave_way_to_one_that_does_not_lead_is_asked_a_few_times_before_a_third(candidates, of_n3, asked):
+    scene = Scene(candidates, FakeRemote({N2: ReplicaBehind("another node leads", leader=N3), N3: of_n3}))
     await scene.write()
-    assert ([node for node, *_ in scene.remote.asked], scene.local_calls) == ([N2, N3], 1)
+    assert ([node for node, *_ in scene.remote.asked], scene.local_calls, scene.clock.slept_ms) == (asked, 1, 0)
 
 
 @pytest.mark.parametrize(("is_untouched", "told"), [(True, QuorumLost), (False, PeerUnavailable)])
