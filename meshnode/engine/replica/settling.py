@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import field
 from typing import Any, Final, TypeVar
 
+from meshnode.base.company import CompanyWait
 from meshnode.base.errors import (
     CatalogUnavailable,
     Corrupt,
@@ -42,6 +43,8 @@ WAIT_MAX_MS: Final = 5_000
 lately, some times over: where a machine is busy, and the others with it, a replica that is only slow must not be taken for one
 that cannot."""
 WAIT_FACTOR: Final = 4
+WAIT_TURNS: Final = 400
+"""Turns of the event loop that the wait lasts at least, within its bounds. Far more than applying takes: a single one is timed."""
 _FADING: Final = 0.9
 """What a slow time counts for after the next one."""
 
@@ -65,6 +68,9 @@ class Settling:
     """Replicas whose running task somebody has waited for in vain."""
     _usual_ms: float = field(default=0.0, init=False)
     """How long applying took lately."""
+    _turns: CompanyWait = field(
+        default_factory=lambda: CompanyWait(turns=WAIT_TURNS, time_ms_max=WAIT_MAX_MS), init=False
+    )
 
     async def within(self, key: ReplicaKey, record: Record, time_ms: int) -> ReplicaState | None:
         """The replica's state, with what `record` decides applied. Rounds of very many edits may take longer than `time_ms`.
@@ -111,7 +117,7 @@ class Settling:
         if blocked is not None or key in self._late:
             raise self._behind(record, "" if blocked is None else blocked.reason)
         try:
-            return await self.within(key, record, self.wait_ms)
+            return await self._within_wait(key, record)
         except DeadlineExceeded as error:
             if key in self._running:
                 self._late.add(key)
@@ -121,6 +127,20 @@ class Settling:
             raise
         except MeshError as error:
             raise self._behind(record, error.message) from error
+
+    async def _within_wait(self, key: ReplicaKey, record: Record) -> ReplicaState | None:
+        """`within` the usual wait, or `WAIT_TURNS` where these turn out longer, as when a flood has just begun.
+
+        That is no fault of the replica, and writes that were sent elsewhere for it would lose their rounds against those that stay.
+        """
+        wait_ms = self.wait_ms
+        try:
+            return await self.within(key, record, wait_ms)
+        except DeadlineExceeded:
+            more_ms = await self._turns.begin_known_ms() - wait_ms
+            if more_ms <= 0:
+                raise
+        return await self.within(key, record, more_ms)
 
     @property
     def wait_ms(self) -> int:

@@ -14,7 +14,7 @@ from meshnode.base.ids import NodeId
 from meshnode.core.round import EDITS_PER_MS, ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.system import SystemClock
-from meshnode.engine.replica.settling import WAIT_MIN_MS, Settling
+from meshnode.engine.replica.settling import WAIT_MAX_MS, WAIT_MIN_MS, WAIT_TURNS, Settling
 from tests.sim.virtual_time import run_virtual
 from tests.unit.core.builders import a_record, a_round
 
@@ -100,3 +100,40 @@ def test_who_comes_while_a_round_is_applied_anyway_waits_for_that_and_settles_on
     assert isinstance(found, ReplicaBehind) if ending == "hangs" else found is done
     assert took_ms <= WAIT_MIN_MS + 1
     assert bool(settled) is (ending != "applied")
+
+
+@pytest.mark.parametrize(
+    ("turn_ms", "takes_ms", "refused_ms"),
+    [(1, 2_000, WAIT_MIN_MS), (10, 2_000, None), (5, 60_000, 5 * WAIT_TURNS), (50, 60_000, WAIT_MAX_MS)],
+)
+def test_the_first_replica_that_a_flood_slows_down_is_waited_for_by_turns_of_the_loop(turn_ms, takes_ms, refused_ms):
+    waiting = a_round()
+
+    async def load(_key):
+        return SimpleNamespace(prepared=(waiting,))
+
+    async def flood():
+        while True:
+            asyncio.get_running_loop().spend(turn_ms / 1_000)
+            await asyncio.sleep(0)
+
+    async def read():
+        loop = asyncio.get_running_loop()
+        settling = Settling(
+            own=NodeId("n1"),
+            supervisor=Tasks(),
+            activity=NodeActivity(SystemClock()),
+            load=load,
+            settle=lambda _key, _record: asyncio.sleep(takes_ms / 1_000),
+            on_blocked=lambda _key, _reason: None,
+        )
+        flooding = asyncio.create_task(flood())
+        try:
+            await settling.in_time(waiting.key, a_record())
+        except ReplicaBehind:
+            return 1_000 * loop.time()
+        finally:
+            flooding.cancel()
+        return None
+
+    assert run_virtual(read()) == (refused_ms and pytest.approx(refused_ms, abs=10 * turn_ms))
