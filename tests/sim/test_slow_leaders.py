@@ -10,7 +10,16 @@ from typing import cast
 
 import pytest
 
-from meshnode.base.errors import Draining, MeshError, OutcomeUnknown, PeerUnavailable, RepositoryNotFound
+from meshnode.base.errors import (
+    Draining,
+    Fenced,
+    MeshError,
+    OutcomeUnknown,
+    PeerUnavailable,
+    QuorumLost,
+    ReplicaBehind,
+    RepositoryNotFound,
+)
 from meshnode.base.ids import NodeId, RepositoryName
 from meshnode.base.iterators import close
 from meshnode.engine.write.slow_leader import KEEP_ALIVE_S
@@ -142,4 +151,29 @@ def test_nobody_waits_for_a_leader_whose_client_leaves_before_any_answer() -> No
             await pushing
         assert leaders.left == 1
 
+    play(story)
+
+
+@pytest.mark.parametrize(("first", "last"), [(ReplicaBehind("cannot apply"), 0), (QuorumLost("nobody voted"), 1)])
+def test_a_push_that_is_overtaken_goes_back_to_a_leader_that_was_only_behind(first: MeshError, last: int) -> None:
+    class Refusing(SlowLeaders):
+        async def receive_small_pack(self, node: NodeId, request: TransportRequest, data: bytes) -> TransportReply:
+            self.asked.append(node)
+            if not errors:
+                return await self._lead(node, request, data)
+            return TransportReply(generation=1, body=refuse(errors.pop(0)), node=node)
+
+    async def refuse(error: MeshError) -> AsyncIterator[bytes]:
+        await asyncio.sleep(1.2 if isinstance(error, Fenced) else 0)  # until the first is under no suspicion
+        raise error
+        yield b""
+
+    async def story(cluster: MemoryCluster) -> None:
+        leaders = Refusing(cluster)
+        report, _ = await read(cluster, (await begin(cluster, leaders)).body)
+        ranked = await cluster.engine("n1").router.write_candidates(RepositoryName(NAME))
+        assert f"ok {MAIN}" in report
+        assert leaders.asked == [ranked[0], ranked[1], ranked[last]]
+
+    errors = [first, Fenced("another write took this round's place")]
     play(story)

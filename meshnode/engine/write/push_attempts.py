@@ -108,6 +108,8 @@ class PushAttempts:
         self._suspect = suspect
         self._asked: list[NodeId] = []
         """Leaders that failed."""
+        self._behind: set[NodeId] = set()
+        """Those of them whose replica was only behind."""
         self._counts = [0, 0]
         """Attempts that failed, and those that were overtaken."""
         self._clock = clock
@@ -173,9 +175,14 @@ class PushAttempts:
         return self._counts[is_overtaken] >= (OVERTAKEN_MAX if is_overtaken else ATTEMPTS_MAX)
 
     def _note(self, error: MeshError) -> None:
-        if isinstance(error, AGAIN) and not isinstance(error, Fenced):
+        if isinstance(error, Fenced):  # one that was behind for a moment may be who wins: here it would lose again
+            self._asked = [node for node in self._asked if node not in self._behind]
+        elif isinstance(error, AGAIN):
             self._suspect(self._reply.node)
             self._asked.append(self._reply.node)
+            self._behind.discard(self._reply.node)
+            if isinstance(error, ReplicaBehind):
+                self._behind.add(self._reply.node)
         if isinstance(error, OutcomeUnknown):
             self._unknown = self._unknown or error
             self._first = self._first or self._reply
