@@ -175,3 +175,22 @@ def test_a_long_push_is_led_where_it_comes_in_only_if_it_creates_its_repository(
             assert handed == expected
 
     play(story)
+
+
+def test_a_push_that_was_taken_for_a_lone_one_loses_one_round_and_goes_to_the_usual_leader() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        usual, own, _ = await nodes(cluster)
+        assert [await led_by(cluster, own, number) for number in range(1, 4)][-1] == own
+        driver, lost = cluster.engine(own).transport.writer.driver, []
+        run = driver.run
+
+        async def run_behind_another(*arguments):
+            lost.append(await led_by(cluster, usual, 100 + len(lost)))
+            return await run(*arguments)
+
+        driver.run = run_behind_another
+        assert (await led_by(cluster, own, 10), lost) == (usual, [usual])
+        await cluster.wait_until_consistent(NAME)
+        assert {branch(10), branch(100)} <= (await cluster.read_all(own, NAME)).keys()
+
+    play(story)

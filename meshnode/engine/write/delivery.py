@@ -113,6 +113,8 @@ class Delivery:
         self.is_deciding = False
         self.is_abandoned = False
         """Nobody waits any more: a round that is overtaken is the last one."""
+        self.attempts_max = ATTEMPTS_MAX
+        """How many of its rounds may be overtaken."""
         self._round_ids = [writer.new_round_id()]
         self._size_bytes = 0
         """Size of the pack, as it came."""
@@ -228,6 +230,7 @@ class Delivery:
                     request=await make_request(),
                     on_deciding=self._on_deciding,
                     since_ms=writer.site.clock.monotonic_ms(),
+                    rounds_left=self.attempts_max,
                 )
                 return await shared.write(key, write)
         except NeedsGit:
@@ -299,7 +302,7 @@ class Delivery:
         Not a create that was overtaken: its id is never used again once it was fenced off.
         """
         try:
-            for _ in range(1, ATTEMPTS_MAX):
+            for _ in range(1, self.attempts_max):
                 try:
                     return await attempt(pack)
                 except CutOff:

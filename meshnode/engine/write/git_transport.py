@@ -200,8 +200,10 @@ class GitTransport:
         """Find a leader, one of `asked` only where there is no other. `awaited`: the outcome of a push that has just come in."""
         errors = _Errors()
         nodes, known = ([self.site.own], None) if request.is_forwarded else await self.router.leaders(request.name)
+        usual = nodes[0]
         if awaited and self._is_better_here(request, known, awaited):
             nodes = self.router.own_first(nodes)
+        guessed = nodes[0] if nodes[0] != usual and request.is_small else None
         nodes.sort(key=asked.count)
         small = b"".join([data async for data in body]) if request.is_small else b""
         for node in nodes:
@@ -220,7 +222,9 @@ class GitTransport:
             outcome = PushOutcome()
             return TransportReply(
                 generation=Generation(0) if record is None else record.generation,
-                body=self._push(request, record, once(small) if request.is_small else body, outcome),
+                body=self._push(
+                    request, record, once(small) if request.is_small else body, outcome, is_guess=node == guessed
+                ),
                 node=self.site.own,
                 repository=None if record is None else record.repository,
                 outcome=outcome,
@@ -294,9 +298,17 @@ class GitTransport:
         return record
 
     async def _push(
-        self, request: TransportRequest, record: Record | None, body: AsyncIterator[bytes], outcome: PushOutcome
+        self,
+        request: TransportRequest,
+        record: Record | None,
+        body: AsyncIterator[bytes],
+        outcome: PushOutcome,
+        *,
+        is_guess: bool,
     ) -> AsyncIterator[bytes]:
         """Do the push and yield its report; then raise what kept this node from bringing it to an end, if another may.
+
+        `is_guess`: it is led here in the hope that it meets no other write, and goes to the usual leader when it has met one.
 
         A client that is about to send a large body first sends a request without commands, to see whether it may
         (remote-curl's probe); it gets an empty answer and creates nothing.
@@ -308,6 +320,8 @@ class GitTransport:
         if since is None:
             since = Generation(0) if record is None else record.generation
         run = await self._prepare(request, record, push, since)
+        if is_guess:
+            run.lose_once()
         task = self.site.supervisor.spawn("push", run.run(is_small=request.is_small))
         stalled_s = 0.0
         try:

@@ -4,7 +4,7 @@
                            yes, the third time in a row: led here          no: by the repository's usual leader, and counted anew
 
 A node that has not had a push of the repository yet goes by the record for the first two times: behind a proxy each node would else
-count to three by itself. So writes that come together queue in one place. A wrong guess costs one of two rounds a second try; the
+count to three by itself. So writes that come together queue in one place. A wrong guess costs one of two rounds a second try, which is the usual leader's; the
 node whose round won has met the other one as a voter. A large pack would lose each try against a quick writer's small ones, so nothing is
 led here while one comes from another node.
 """

@@ -84,6 +84,10 @@ class PushRun:
         self.obstacle: MeshError | None = None
         """Why this node could not bring the push to an end; another attempt may."""
 
+    def lose_once(self) -> None:
+        """Have the first round that is overtaken be the last one here."""
+        self._delivery.attempts_max = 1
+
     def abandon(self) -> bool:
         """Note that nobody waits any more; whether the push may be cancelled, which it must not be while a round is on its way."""
         self._delivery.is_abandoned = True

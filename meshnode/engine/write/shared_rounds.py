@@ -81,8 +81,8 @@ class SmallWrite:
     )
     begin_by_s: float = math.inf
     """When it is refused if it still waits for room on the link, by the loop's clock."""
-    rounds: int = 0
-    """How many rounds it was in that came to nothing."""
+    rounds_left: int = ATTEMPTS_MAX
+    """In how many more rounds it may be that come to nothing."""
 
     def refuse(self, error: BaseException) -> None:
         """Give it its error, unless nobody waits for an answer any more."""
@@ -224,8 +224,8 @@ class SharedRounds:
             try:
                 write.end(writer.result(one, finish))
             except Fenced as fenced:
-                write.rounds += 1
-                if write.rounds < ATTEMPTS_MAX and not write.answer.done():
+                write.rounds_left -= 1
+                if write.rounds_left and not write.answer.done():
                     waiting.append(write)  # somebody else was faster, or the configuration changed: drafted anew
                 else:
                     write.refuse(fenced)
