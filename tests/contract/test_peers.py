@@ -148,10 +148,11 @@ async def test_stream_that_breaks_off_at_the_source_is_no_vote_and_ends_at_the_p
 
 
 async def test_cancelled_prepare_ends_at_the_participant_and_closes_its_source(world: World) -> None:
-    closed = asyncio.Event()
+    opened, closed = asyncio.Event(), asyncio.Event()
 
     async def endless() -> AsyncIterator[StageMessage]:
         try:
+            opened.set()
             yield StageChunk(b"pack")
             await asyncio.Event().wait()
         finally:
@@ -160,6 +161,9 @@ async def test_cancelled_prepare_ends_at_the_participant_and_closes_its_source(w
     async with asyncio.timeout(5):
         task = asyncio.ensure_future(world.peers.prepare(N2, OPENING, endless()))
         await world.replication.begun.wait()
+        await (
+            opened.wait()
+        )  # the participant may begin first, and a generator that has not begun is closed without its `finally`
         task.cancel()
         await asyncio.wait([task])
         assert task.cancelled()
