@@ -39,7 +39,7 @@ from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.history import HistoryAssembler, check_next
 from meshnode.wire.message import parse
 from meshnode.wire.replicas import SnapshotAssembler, description_of
-from meshnode.wire.rounds import key_message
+from meshnode.wire.rounds import key_message, key_of
 from meshnode.wire.stage import open_message, stage_messages, vote_of
 from meshnode.wire.status import error_from_call
 from meshnode.wire.transport import REQUEST_ID_KEY
@@ -63,7 +63,7 @@ class PeerTimeouts:
     deep_ms: int = 600_000
     """Describe with fsck of a large repository."""
     read_ms: int = 120_000
-    """History and snapshot."""
+    """History, snapshot, tombstones."""
     transfer_ms: int = 3_600_000
     """Prepare (lasts as long as the push) and packs for repair."""
     silence_ms: int = 300_000
@@ -141,6 +141,13 @@ class GrpcPeers:
         answer = await self._unary(node, "DescribeReplica", request.SerializeToString(), time_ms)
         with _believing(node):
             return description_of(parse(pb.DescribeReplicaResponse, answer), node)
+
+    async def forget(self, node: NodeId, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        """Those of some deleted repositories that the peer still has; unless it `is_look`, the others' tombstones go."""
+        request = pb.ForgetDeletedRequest(keys=map(key_message, keys), only_look=is_look)
+        answer = await self._unary(node, "ForgetDeleted", request.SerializeToString(), self._timeouts.read_ms)
+        with _believing(node):
+            return [key_of(key) for key in parse(pb.ForgetDeletedResponse, answer).kept]
 
     async def history(self, node: NodeId, key: ReplicaKey, after: Generation) -> list[Round]:
         """Applied rounds of the peer after a generation, checked to be without a gap."""

@@ -184,6 +184,10 @@ class Peers(Protocol):
         """`PackStore.pack_objects` of the peer."""
         ...
 
+    async def forget(self, node: NodeId, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        """`ReplicaStore.forget` of the peer."""
+        ...
+
     async def ping(self, node: NodeId) -> None:
         """Ask a node for nothing but an answer."""
         ...
@@ -235,4 +239,8 @@ class Replication(Protocol):
         self, key: ReplicaKey, wants: Sequence[ObjectId], haves: Sequence[ObjectId]
     ) -> AsyncIterator[bytes]:
         """Stream a pack for a peer's repair."""
+        ...
+
+    async def forget(self, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        """`ReplicaStore.forget`."""
         ...

@@ -212,6 +212,12 @@ class ReplicaStore(Protocol):
         """
         ...
 
+    async def forget(self, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        """Those of some deleted repositories of which anything lies here, sound or not. Unless it `is_look`, the tombstones of
+        the others go, durably.
+        """
+        ...
+
     async def mend(self, key: ReplicaKey) -> list[str]:
         """Make again what the replica's own files give, such as a lost index of a pack; what was mended, in words."""
         ...

@@ -324,3 +324,17 @@ class FetchObjectsResponse(_message.Message):
     DATA_FIELD_NUMBER: _ClassVar[int]
     data: bytes
     def __init__(self, data: _Optional[bytes] = ...) -> None: ...
+
+class ForgetDeletedRequest(_message.Message):
+    __slots__ = ("keys", "only_look")
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    ONLY_LOOK_FIELD_NUMBER: _ClassVar[int]
+    keys: _containers.RepeatedCompositeFieldContainer[ReplicaKey]
+    only_look: bool
+    def __init__(self, keys: _Optional[_Iterable[_Union[ReplicaKey, _Mapping]]] = ..., only_look: _Optional[bool] = ...) -> None: ...
+
+class ForgetDeletedResponse(_message.Message):
+    __slots__ = ("kept",)
+    KEPT_FIELD_NUMBER: _ClassVar[int]
+    kept: _containers.RepeatedCompositeFieldContainer[ReplicaKey]
+    def __init__(self, kept: _Optional[_Iterable[_Union[ReplicaKey, _Mapping]]] = ...) -> None: ...

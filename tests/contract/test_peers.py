@@ -11,10 +11,10 @@ import pytest
 from meshnode.auth.channel import SignedChannel
 from meshnode.auth.stream import SignedStream
 from meshnode.base.errors import Corrupt, MeshError, PeerUnavailable, ReplicaBehind
-from meshnode.base.ids import Generation, NodeId, RefsDigest, RoundId
+from meshnode.base.ids import Generation, NodeId, RefsDigest, RepositoryId, RoundId
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.nodes import Node
-from meshnode.core.round import WriteKind
+from meshnode.core.round import ReplicaKey, WriteKind
 from meshnode.peer.grpc import GrpcPeers, PeerTimeouts
 from meshnode.peer.memory import MemoryPeers
 from meshnode.ports import (
@@ -186,6 +186,13 @@ async def test_describe_gives_the_replicas_own_words(world: World) -> None:
     assert await world.peers.describe(N2, KEY, deep=False) is None
 
 
+@pytest.mark.parametrize("is_look", [True, False])
+async def test_a_peer_says_which_deleted_repositories_it_still_has(world: World, is_look: bool) -> None:
+    keys = [KEY, ReplicaKey(KEY.home, RepositoryId("e" * 32))]
+    assert await world.peers.forget(N2, keys, is_look=is_look) == [KEY]
+    assert world.replication.calls == [("forget", keys, is_look)]
+
+
 async def test_history_comes_back_equal_whatever_its_length(world: World) -> None:
     assert await world.peers.history(N2, KEY, Generation(41)) == []
     first = some_round(4_001)
@@ -249,6 +256,7 @@ CALLS: dict[str, Call] = {
     "commit": lambda peers, node: peers.commit(node, KEY, ROUND_ID, Generation(42)),
     "abort": lambda peers, node: peers.abort(node, KEY, ROUND_ID),
     "describe": lambda peers, node: peers.describe(node, KEY, deep=False),
+    "forget": lambda peers, node: peers.forget(node, [KEY], is_look=True),
     "missed": lambda peers, node: peers.missed(node, KEY, Generation(1)),
     "history": lambda peers, node: peers.history(node, KEY, Generation(1)),
     "snapshot": lambda peers, node: peers.snapshot(node, KEY),

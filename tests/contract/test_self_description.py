@@ -124,6 +124,26 @@ async def test_a_deleted_repository_leaves_a_tombstone(git_disk: GitTestDisk) ->
     assert (account.is_deleted, account.generation, account.round_id) == (True, 2, round_.round_id)
 
 
+async def test_a_tombstone_goes_when_it_is_forgotten_and_nothing_else_of_it_is_there(git_disk: GitTestDisk) -> None:
+    stores = git_disk.open()
+    assert await stores.store.forget([KEY], is_look=False) == []
+    writes = await created(stores)
+    assert await stores.store.forget([KEY], is_look=False) == [KEY]
+    round_ = writes.draft(kind=WriteKind.DELETE, changes={HEAD: None})
+    await stores.store.prepare(round_)
+    await stores.store.apply(writes.publish(round_))
+    place = git_disk.repository(KEY)
+    (tombstone,) = place.parents[2].glob("deleted/*")
+    assert await stores.store.forget([KEY], is_look=True) == []
+    place.mkdir()
+    assert await stores.store.forget([KEY], is_look=False) == [KEY]
+    assert tombstone.exists()
+    place.rmdir()
+    for _ in range(2):
+        assert await stores.store.forget([KEY], is_look=False) == []
+        assert not tombstone.exists()
+
+
 async def test_damage_is_trouble_or_unreadable(git_disk: GitTestDisk) -> None:
     stores = git_disk.open()
     await created(stores)

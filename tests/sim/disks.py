@@ -141,6 +141,10 @@ class _Store:
         self._auditor.check_replica(self._process.name, key, "after a drop")
         return is_gone
 
+    async def forget(self, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        await self._process.gate()
+        return await self._inner.forget(keys, is_look=is_look)
+
     async def mend(self, key: ReplicaKey) -> list[str]:
         await self._process.gate()
         return await self._inner.mend(key)

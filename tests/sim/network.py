@@ -238,6 +238,10 @@ class SimPeers:
         """The replica's account of itself."""
         return await self.call(node, lambda engine: engine.participant.describe(key, deep=deep))
 
+    async def forget(self, node: NodeId, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        """Those of some deleted repositories that the peer still has."""
+        return await self.call(node, lambda engine: engine.participant.forget(keys, is_look=is_look))
+
     async def history(self, node: NodeId, key: ReplicaKey, after: Generation) -> list[Round]:
         """Applied rounds of the peer after a generation."""
         return await self.call(node, lambda engine: engine.participant.history(key, after))

@@ -324,6 +324,10 @@ class Participant:
             problems=tuple(problems),
         )
 
+    async def forget(self, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        """Those of some deleted repositories of which anything lies here; unless it `is_look`, the others' tombstones go."""
+        return await self._replicas.disk.store.forget(keys, is_look=is_look)
+
     async def _make_current(self, key: ReplicaKey) -> None:
         """Apply what is published before another node compares or repairs itself with this replica: word of it may be late."""
         await self._replicas.ready(key)

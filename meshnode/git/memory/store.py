@@ -322,6 +322,11 @@ class MemoryReplicaStore:
         self._snapshots.drop(key)
         return True
 
+    async def forget(self, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        """Those of which anything lies here; there are no tombstones."""
+        del is_look
+        return [key for key in keys if key in self._disk.replicas]
+
     async def mend(self, key: ReplicaKey) -> list[str]:
         """Nothing can be made again here."""
         del key

@@ -61,7 +61,7 @@ from meshnode.git.replica.stores import (
     Stores,
     no_step,
 )
-from meshnode.git.replica.tombstones import write_tombstone
+from meshnode.git.replica.tombstones import remove_tombstones, write_tombstone
 from meshnode.git.replica.transaction import peel, write_edits
 from meshnode.git.replica.upkeep import GitUpkeep
 from meshnode.ports import AsideCopy, LastRun, Objects, ReplicaState
@@ -195,6 +195,16 @@ class GitReplicaStore:
     async def drop(self, key: ReplicaKey) -> bool:
         """Remove a replica that this node has left; False where a fork still reads its objects."""
         return await finish_once_begun(self._drop(key))
+
+    async def forget(self, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        """Those of some deleted repositories of which anything lies here; unless it `is_look`, the others' tombstones go."""
+        kept = await on_disk(self._kept, keys)
+        if not is_look:
+            await on_disk(remove_tombstones, self._layout, set(keys).difference(kept))
+        return kept
+
+    def _kept(self, keys: Sequence[ReplicaKey]) -> list[ReplicaKey]:
+        return [key for key in keys if self._replicas.is_replica(key) or self._layout.repository(key).exists()]
 
     async def purge(self, key: ReplicaKey) -> None:
         """Remove what no journal record names, and a deleted replica that no fork needs any more.

@@ -3,10 +3,12 @@
     <data>/deleted/<partition>-<repository>.json     the replica's last words: generation and round of the delete
 
 Without it a node that slept through a delete would bring the repository back when the catalog is rebuilt. Written
-before the directory goes, about 400 bytes each, kept for good as the catalog's tombstone is.
+before the directory goes, about 400 bytes each, and kept as long as the catalog's tombstone is (`engine/replica/forgetting.py`).
 """
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import parse_partition_id, parse_repository_id
@@ -24,9 +26,18 @@ def write_tombstone(layout: Layout, state: ReplicaState) -> None:
     if not directory.exists():
         durable.make_directory(directory)
         sync_directory(layout.data)
-    path = directory / f"{state.key.home}-{state.key.repository}.json"
+    path = directory / _name_of(state.key)
     if read_file(path) != encode_state(state):
         write_durable(path, encode_state(state))
+
+
+def remove_tombstones(layout: Layout, keys: Iterable[ReplicaKey]) -> None:
+    """Remove those that are there, durably."""
+    directory = layout.data / "deleted"
+    if directory.is_dir():
+        for key in keys:
+            durable.unlink(directory / _name_of(key), is_missing_fine=True)
+        sync_directory(directory)
 
 
 def read_tombstones(layout: Layout) -> list[ReplicaState]:
@@ -39,6 +50,10 @@ def read_tombstones(layout: Layout) -> list[ReplicaState]:
         for path in sorted(directory.glob("*.json"))
         if (data := read_file(path)) is not None
     ]
+
+
+def _name_of(key: ReplicaKey) -> str:
+    return f"{key.home}-{key.repository}.json"
 
 
 def _key_of(stem: str) -> ReplicaKey:

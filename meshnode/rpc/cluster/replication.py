@@ -21,11 +21,12 @@ from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.history import history_messages
 from meshnode.wire.reads import generation_of
 from meshnode.wire.replicas import description_message, snapshot_messages
-from meshnode.wire.rounds import key_of
+from meshnode.wire.rounds import key_message, key_of
 from meshnode.wire.stage import CHUNK_BYTES_MAX, StageReader, vote_message
 
 OIDS_MAX: Final = 2_000_000
 """Wants and haves of one fetch: two for each reference of the largest repository that is sensible."""
+FORGOTTEN_MAX: Final = 1_000
 
 
 class ReplicationServicer:
@@ -100,6 +101,14 @@ class ReplicationServicer:
             async for data in pack:
                 for start in range(0, len(data), CHUNK_BYTES_MAX):
                     yield pb.FetchObjectsResponse(data=data[start : start + CHUNK_BYTES_MAX])
+
+    async def forget_deleted(self, request: pb.ForgetDeletedRequest, call: Call) -> Answer:
+        """Say which of some deleted repositories are still here, and drop the tombstones of the others."""
+        if len(request.keys) > FORGOTTEN_MAX:
+            raise InvalidRequest("too many repositories", repositories_max=FORGOTTEN_MAX)
+        call.facts["repositories"] = len(request.keys)
+        kept = await self._replication.forget([key_of(key) for key in request.keys], is_look=request.only_look)
+        return pb.ForgetDeletedResponse(kept=map(key_message, kept))
 
 
 async def _stages(reader: StageReader, requests: AsyncIterator[pb.PrepareRequest]) -> AsyncIterator[StageMessage]:

@@ -514,6 +514,10 @@ class FakeReplication:
             self.ended.set()
         return self.description
 
+    async def forget(self, keys: Sequence[ReplicaKey], *, is_look: bool) -> list[ReplicaKey]:
+        await self._pass("forget", list(keys), is_look)
+        return list(keys[:1])
+
     async def history(self, key: ReplicaKey, after: Generation) -> list[Round]:
         await self._pass("history", key, after)
         return [round_ for round_ in self.rounds if round_.base_generation >= after]
