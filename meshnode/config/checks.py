@@ -35,6 +35,7 @@ RANGES: Final[dict[str, tuple[int, int]]] = {
     "operations.commits_max": (1, 100_000),
     "imports.mirror_interval_ms": (1_000, _DAY_MS),
     "repositories.deleted_kept_ms": (0, 366 * _DAY_MS),
+    "repositories.forget_after_ms": (0, 366 * _DAY_MS),
     "limits.packs_per_repository": (1, 10_000),
     "limits.packs_per_node": (1, 10_000),
     "limits.queue_per_repository": (0, 100_000),
@@ -252,6 +253,11 @@ def _check_not_empty(name: str, value: object) -> str | None:
     return None if str(value) else f"{name} must not be empty"
 
 
+def _check_day_or_never(name: str, value: object) -> str | None:
+    is_short = isinstance(value, int) and 0 < value < _DAY_MS
+    return f"{name} must be 0 or at least {_DAY_MS}, a day, not {value}" if is_short else None
+
+
 def _check_data(name: str, value: object) -> str | None:
     return f"{name} must name a directory" if str(value) in {"", "."} else None
 
@@ -356,5 +362,6 @@ _KEY_CHECKS: Final[dict[str, Callable[[str, object], str | None]]] = {
     "positions.url": _check_positions_url,
     "push.fsck_ignore": _check_fsck_ignore,
     "backup.target": _check_backup_target,
+    "repositories.forget_after_ms": _check_day_or_never,
     "imports.allowed_networks": _check_networks,
 }

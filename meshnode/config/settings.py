@@ -151,6 +151,8 @@ class RepositorySettings:
 
     deleted_kept_ms: int = 604_800_000
     """How long a deleted repository can be brought back, a week; 0: it is removed at once. Holds for those deleted before too."""
+    forget_after_ms: int = 0
+    """How long catalog and disks keep word of a repository that is gone for good, a day at least; 0: for ever."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -17,6 +17,7 @@
     families/<repository id>         the partition that the fork family of this root has for itself (core/families.py)
     mirrors/<repository id>          MirrorState (core/mirrors.py): how a repository that follows another server fares
     forks/<repository id>            fork mark: its revision says when the fork family of this root grew
+    forgetting                       Forgetting (core/forgetting.py): which records of deleted repositories are old, or may be gone
     upkeep/<repository id>           the node whose replica is being optimised, bound to a lease
     invitations/<16 hex digits>      Invitation (core/joining.py): what a new machine may become, once
     rotations/<node>                 RotationTimes (core/rotation.py): when the node's rotation of its key goes on
@@ -66,6 +67,7 @@ CONFIGS: Final = "configs/"
 SOFT_DELETED: Final = "deleted/"
 FAMILIES: Final = "families/"
 FORKS: Final = "forks/"
+FORGETTING: Final = "forgetting"
 MIRROR_STATES: Final = "mirrors/"
 UPKEEP: Final = "upkeep/"
 INVITATIONS: Final = "invitations/"

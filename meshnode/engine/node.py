@@ -73,6 +73,7 @@ from meshnode.engine.replica.disowning import Disowning
 from meshnode.engine.replica.feed import Feed
 from meshnode.engine.replica.first_look import FirstLook
 from meshnode.engine.replica.first_use import FirstUse
+from meshnode.engine.replica.forgetting import Forgetter
 from meshnode.engine.replica.looks_for_moves import LooksForMoves
 from meshnode.engine.replica.losses import DataLosses
 from meshnode.engine.replica.pace import FillPace
@@ -511,6 +512,13 @@ class NodeEngine:
         if self.mirrors is not None:
             self.mirrors.start()
         Expiry(deletes=SoftDeletes(writes=self.writes), index=self.index).start()
+        Forgetter(
+            site=self.site,
+            membership=self.membership,
+            peers=self.peers,
+            store=self.world.disk.store,
+            settings=self.writes.settings,
+        ).start()
         self.departure.start()
         self.usage.start()
         if (beat := self.world.disk_beat) is not None:

@@ -99,7 +99,7 @@ def told_by(event: Event) -> list[tuple[RepositoryName, Seen]]:
             positions = [event.position]
         case Heartbeat():
             return []
-    return [(one.name, Seen(one.repository, one.generation)) for one in positions]
+    return [(one.name, Seen(one.repository, one.generation)) for one in positions if one.name]
 
 
 def _position_messages(positions: Sequence[RepositoryPosition]) -> Iterator[pb.WatchResponse]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from hypothesis import strategies as st
@@ -22,6 +23,7 @@ from meshnode.core import control, joining, node_health, repository_config, requ
 from meshnode.core.applications import Application, KeyDrop, Role, decode_application, encode_application
 from meshnode.core.avoided import AvoidOrder, decode_avoid_order, encode_avoid_order
 from meshnode.core.cluster import ClusterSettings, decode_settings, encode_settings
+from meshnode.core.forgetting import Forgetting, Milestone, decode_forgetting, encode_forgetting
 from meshnode.core.nodes import Node, NodeState, OnlineNode, decode_node, decode_online, encode_node, encode_online
 from meshnode.core.partition import Partition, decode_partition, encode_partition
 from meshnode.core.record import decode_record, encode_record
@@ -47,6 +49,7 @@ _CODECS: tuple[tuple[Callable[[bytes], Any], Callable[[Any], bytes]], ...] = (
     (repository_config.decode_repository_config, repository_config.encode_repository_config),
     (node_health.decode_node_health, node_health.encode_node_health),
     (decode_avoid_order, encode_avoid_order),
+    (partial(decode_forgetting, revision=1 << 63), encode_forgetting),
 )
 
 _NODE_LISTS = st.lists(NODES, max_size=3, unique=True).map(tuple)
@@ -121,6 +124,7 @@ _VALUES: tuple[st.SearchStrategy[Any], ...] = (
         ).map(tuple),
     ),
     st.builds(AvoidOrder, node=NODES, until_ms=_COUNTS, ordered_by=WORDS),
+    st.builds(Forgetting, milestones=st.lists(st.builds(Milestone, _COUNTS, _COUNTS), max_size=2).map(tuple), forgotten=_COUNTS),
 )  # fmt: skip
 
 ODD: st.SearchStrategy[Any] = st.sampled_from(

@@ -18,7 +18,7 @@ from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import MeshError, Overloaded
-from meshnode.base.ids import Generation, RepositoryId
+from meshnode.base.ids import Generation, RepositoryId, RepositoryName
 from meshnode.core.record import Record
 from meshnode.core.round import Round, WriteKind
 from meshnode.core.soft_delete import is_soft_deleted, name_before_delete
@@ -72,14 +72,17 @@ class Feed:
                 if resume is None:
                     yield InitialPositions(await in_background(len(records), told.begin, records))
                 else:
-                    for repository in await in_background(len(records), told.missed, records):
-                        follower.note(repository)
+                    await self._note_missed(follower, told, records)
                 while not self._is_closing:
                     stuck: list[RepositoryId] = []
                     while follower.moved and not self._is_closing:
                         repository = next(iter(follower.moved))
                         del follower.moved[repository]
                         record = self._table.records.get(repository)
+                        if record is None:
+                            for end in told.forget(repository):
+                                yield end
+                                told_s = now_s()
                         if record is None or not told.is_news(record):
                             continue
                         events = await self._events(record, told.after(repository))
@@ -102,6 +105,12 @@ class Feed:
                         told_s = now_s()
         finally:
             self._followers.discard(follower)
+
+    async def _note_missed(self, follower: Follower, told: _Told, records: Sequence[Record]) -> None:
+        """Have a follower that resumes look at what has moved since, and at what the cluster has forgotten."""
+        missed, unknown = await in_background(len(records) + told.count, told.missed, records)
+        for repository in (*missed, *await self._table.forgotten_among(unknown)):
+            follower.note(repository)
 
     async def _wait(self, follower: Follower, time_s: float) -> None:
         """Wait until something moves, for `time_s` at most. Raises CatalogUnavailable: nothing will be heard of any more."""
@@ -158,9 +167,23 @@ class _Told:
                 found.append(RepositoryPosition(record.repository, record.name, record.generation))
         return tuple(sorted(found, key=lambda position: position.name))
 
-    def missed(self, records: Iterable[Record]) -> list[RepositoryId]:
-        """Those of which there is something to tell."""
-        return [record.repository for record in records if self.is_news(record)]
+    @property
+    def count(self) -> int:
+        """How many repositories something was told of."""
+        return len(self._generations)
+
+    def missed(self, records: Sequence[Record]) -> tuple[list[RepositoryId], list[RepositoryId]]:
+        """Those of which there is something to tell, and those that the follower knows and that are not among them at all."""
+        unknown = self._known.difference(record.repository for record in records)
+        return [record.repository for record in records if self.is_news(record)], sorted(unknown)
+
+    def forget(self, repository: RepositoryId) -> list[Deleted]:
+        """Let go of one that the cluster has forgotten; its end, where that is still to be told. Nobody knows its name any more."""
+        after = self._generations.pop(repository, Generation(0))
+        if repository not in self._known:
+            return []
+        self._known.remove(repository)
+        return [Deleted(RepositoryPosition(repository, RepositoryName(""), Generation(after + 1)))]
 
     def is_news(self, record: Record) -> bool:
         """Whether the follower wants to hear of a record that stands like this."""

@@ -1,6 +1,7 @@
 """Start-up: what may have been interrupted is finished or undone before anything is served, the rest before its first use.
 
     first of all: what does the disk tell of the run before? (port ReplicaStore, `last_run`)
+    it is from before deletes that are forgotten (forgetting.py) --> what has no record is set aside
     little has happened since --> look at the replicas that were changed about then, or whose records were since, up to a limit;
                                   the others wait for their first use, or for their turn (first_use.py)
     else, everything first    --> is the catalog as new as the replicas? (catalog_age.py) --> every replica --> where the disk
@@ -22,9 +23,10 @@ from typing import Final, TypeVar
 from meshnode.base.errors import CatalogUnavailable, MeshError, OutcomeUnknown, ReplicaBehind
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.formats import LATER_LOOKS
-from meshnode.core.keys import RECORDS
+from meshnode.core.keys import RECORDS, record_key
 from meshnode.core.record import Record, decode_record
 from meshnode.core.round import ReplicaKey
+from meshnode.engine.ground.entry_feed import KEYS_AT_ONCE
 from meshnode.engine.ground.intervals import rest
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.ranges import read_pages
@@ -33,6 +35,7 @@ from meshnode.engine.replica.catalog_age import CatalogAge
 from meshnode.engine.replica.disowning import Disowning
 from meshnode.engine.replica.first_look import FirstLook
 from meshnode.engine.replica.first_use import REST_FACTOR, FirstUse
+from meshnode.engine.replica.forgetting import read_forgetting
 from meshnode.ports import LastRun, ReplicaStore
 
 log = logging.getLogger("meshnode.engine")
@@ -66,6 +69,8 @@ class Recovery:
                 changed.
         """
         last = await self.store.last_run()
+        if last.revision:
+            await self._retrying(partial(self._put_away_forgotten, last.revision))
         if await self._retrying(partial(self._may_look_later, last)):
             changed = await self._retrying(partial(self._changed_since, last.revision))
             missed = [record.key for record in changed if self.site.own in record.inconsistent]
@@ -80,6 +85,29 @@ class Recovery:
             log.info("recovered", extra={"replicas": len(looked), "others": "before their first use"})
         else:
             await self._look_at_everything()
+
+    async def _put_away_forgotten(self, revision: int) -> None:
+        """Where the disk is from before deletes that are forgotten, as one out of a backup is, set aside what has no record."""
+        noted, _ = await read_forgetting(self.site.catalog)
+        if revision >= noted.forgotten:
+            return
+        keys = list(await self.store.list_replicas())
+        for start in range(0, len(keys), KEYS_AT_ONCE):
+            some = keys[start : start + KEYS_AT_ONCE]
+            entries = await self.site.catalog.get([record_key(key.repository) for key in some])
+            for key, entry in zip(some, entries, strict=True):
+                if entry is None and await self._was_published(key):
+                    await self.look.repairer.set_aside(
+                        key, "the cluster has forgotten it since this disk was last used"
+                    )
+
+    async def _was_published(self, key: ReplicaKey) -> bool:
+        """Whether a replica is more than a vote for its create. One that cannot be read is left to its first look."""
+        try:
+            state = await self.store.load(key)
+        except MeshError:
+            return False
+        return state is not None and state.generation > 0
 
     async def _look_at_others(self, keys: Sequence[ReplicaKey], missed: Container[ReplicaKey]) -> None:
         """A few at a time where they have `missed` writes, then the rest at leisure. The sweep would come to them too, but much later."""

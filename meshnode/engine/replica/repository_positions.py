@@ -12,17 +12,18 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from typing import Final
 
 from meshnode.base.background import both
 from meshnode.base.errors import CatalogUnavailable, Corrupt
 from meshnode.base.ids import RepositoryId
-from meshnode.core.keys import RECORDS
+from meshnode.core.keys import RECORDS, record_key
 from meshnode.core.record import Record, RepositoryState, decode_record
 from meshnode.engine.ground.entry_feed import FULL_MS, PAGE
 from meshnode.engine.ground.site import Site
+from meshnode.engine.replica.forgetting import read_forgetting
 from meshnode.ports import Entry
 
 log = logging.getLogger("meshnode.engine")
@@ -107,6 +108,17 @@ class PositionsTable:
         if self._task is None or self._task.done():
             raise CatalogUnavailable("this node follows the catalog no longer; ask another one")
 
+    async def forgotten_among(self, repositories: Sequence[RepositoryId]) -> list[RepositoryId]:
+        """Those without a record, in a cluster that has forgotten deleted ones. Raises CatalogUnavailable, Corrupt."""
+        if not repositories or not (await read_forgetting(self._catalog))[0].forgotten:
+            return []
+        gone: list[RepositoryId] = []
+        for start in range(0, len(repositories), BATCH):
+            some = repositories[start : start + BATCH]
+            entries = await self._catalog.get([record_key(repository) for repository in some])
+            gone += [repository for repository, entry in zip(some, entries, strict=True) if entry is None]
+        return gone
+
     def _wake_all(self) -> None:
         for follower in self._followers:
             follower.wake()
@@ -137,16 +149,17 @@ class PositionsTable:
                 if self._is_all_hinted:
                     self._is_all_hinted = False
                     self._hinted.clear()
-                    async for entry in self._all():
-                        self._take(entry)
+                    await self._read_all()
                     if self._complete is not None and not self._complete.done():
                         self._complete.set_result(None)
                 while self._hinted:
                     keys = list(self._hinted)[:BATCH]
                     for key in keys:  # before they are read: a hint that comes meanwhile may be newer than the answer
                         del self._hinted[key]
-                    for found in await self._catalog.get(keys):
-                        if found is not None:
+                    for key, found in zip(keys, await self._catalog.get(keys), strict=True):
+                        if found is None:
+                            self._drop(RepositoryId(key.removeprefix(RECORDS)))
+                        else:
                             self._take(found)
             except CatalogUnavailable as error:
                 if self._complete is not None and not self._complete.done():
@@ -157,15 +170,26 @@ class PositionsTable:
                 self._hint.set()
                 await self._clock.sleep(RETRY_MS)
 
-    async def _all(self) -> AsyncIterator[Entry]:
-        last = ""
+    async def _read_all(self) -> None:
+        last, unseen = "", set(self.records)
         while True:
             page = await self._catalog.range(RECORDS, after=last, limit=PAGE)
             for entry in page:
-                yield entry
+                unseen.discard(RepositoryId(entry.key.removeprefix(RECORDS)))
+                self._take(entry)
             if len(page) < PAGE:
-                return
+                break
             last = page[-1].key
+        for repository in unseen:
+            self._drop(repository)
+
+    def _drop(self, repository: RepositoryId) -> None:
+        """Forget one that has no record any more. Where it was not deleted, the catalog went back, and nobody is told."""
+        known = self.records.get(repository)
+        if known is not None and known.state is RepositoryState.DELETED:
+            del self.records[repository]
+            for follower in self._followers:
+                follower.note(repository)
 
     def _take(self, entry: Entry) -> None:
         try:

@@ -38,6 +38,10 @@ class Table:
     async def until_complete(self) -> None:
         return
 
+    async def forgotten_among(self, repositories: list[RepositoryId]) -> list[RepositoryId]:
+        assert not repositories
+        return []
+
     def check_current(self) -> None:
         return
 
