@@ -302,6 +302,14 @@ def summarise_record(value: bytes) -> RecordSummary:
     return decode(value, "record", _summary)
 
 
+def looks_deleted(value: bytes) -> bool:
+    """Whether a record says that its repository is deleted for good, in a hundredth of the time that decoding takes.
+
+    Quotes within texts are escaped, so True is sure; one that was written with other spacing is not known.
+    """
+    return b'"state":"deleted"' in value
+
+
 def _summary(fields: Fields) -> RecordSummary:
     repository, state = fields.parsed("repository", parse_repository_id), RepositoryState(fields.text("state"))
     return RecordSummary(

@@ -288,32 +288,6 @@ def test_an_unknown_resume_point_is_no_delete_where_nothing_was_forgotten() -> N
     play(story)
 
 
-@pytest.mark.parametrize("is_heard", [True, False], ids=["by a hint", "by reading all"])
-def test_a_node_that_is_followed_lets_go_of_what_is_forgotten(is_heard: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story(cluster: MemoryCluster) -> None:
-        feed = cluster.engine("n2").feed
-        async with aclosing(feed.watch(Scope(), None, 1_000)) as events:
-            assert isinstance(await anext(events), InitialPositions)
-            await delete(cluster)
-            while isinstance(await anext(events), Heartbeat):
-                pass
-            assert feed._table.records
-            if not is_heard:
-                monkeypatch.setattr(feed._table, "_hinted", Deaf())
-            assert await forget(cluster) == 1
-            feed._table._is_all_hinted = not is_heard
-            feed._table._hint.set()
-            assert [type(await anext(events)) for _ in range(3)] == [Heartbeat] * 3
-            assert not feed._table.records
-
-    play(story)
-
-
-class Deaf(dict):
-    def __setitem__(self, *_: object) -> None:
-        """Keep nothing."""
-
-
 def test_a_record_that_vanishes_without_a_delete_is_told_to_no_follower() -> None:
     async def story(cluster: MemoryCluster) -> None:
         alive = await cluster.record(NAME)

@@ -68,24 +68,19 @@ class Feed:
                 await self._table.until_complete()
                 told = _Told(scope, dict(resume or {}))
                 follower.moved.clear()  # every record is looked at now; what moves from here on is noted again
+                follower.ended.clear()
                 records = list(self._table.records.values())
                 if resume is None:
                     yield InitialPositions(await in_background(len(records), told.begin, records))
                 else:
                     await self._note_missed(follower, told, records)
+                del records  # or they would stay for as long as the stream does
                 while not self._is_closing:
                     stuck: list[RepositoryId] = []
                     while follower.moved and not self._is_closing:
                         repository = next(iter(follower.moved))
                         del follower.moved[repository]
-                        record = self._table.records.get(repository)
-                        if record is None:
-                            for end in told.forget(repository):
-                                yield end
-                                told_s = now_s()
-                        if record is None or not told.is_news(record):
-                            continue
-                        events = await self._events(record, told.after(repository))
+                        events = await self._news(follower, told, repository)
                         if events is None:
                             stuck.append(repository)
                             continue
@@ -93,7 +88,8 @@ class Feed:
                             if told.take(event):
                                 yield event
                                 told_s = now_s()
-                        follower.moved[repository] = None  # rounds come a page at a time
+                        if events:
+                            follower.moved[repository] = None  # rounds come a page at a time
                     follower.moved.update(dict.fromkeys(stuck))
                     # What moves elsewhere wakes the follower too, and one repository that nobody can tell of goes on being tried:
                     # neither is a sign of life.
@@ -107,10 +103,11 @@ class Feed:
             self._followers.discard(follower)
 
     async def _note_missed(self, follower: Follower, told: _Told, records: Sequence[Record]) -> None:
-        """Have a follower that resumes look at what has moved since, and at what the cluster has forgotten."""
+        """Have a follower that resumes look at what has moved since, and at what is no more."""
         missed, unknown = await in_background(len(records) + told.count, told.missed, records)
-        for repository in (*missed, *await self._table.forgotten_among(unknown)):
+        for repository in missed:
             follower.note(repository)
+        self._table.ask_about(follower, unknown)
 
     async def _wait(self, follower: Follower, time_s: float) -> None:
         """Wait until something moves, for `time_s` at most. Raises CatalogUnavailable: nothing will be heard of any more."""
@@ -121,6 +118,22 @@ class Feed:
                 await follower.wait()
         if not follower.moved and not self._is_closing:
             self._table.check_current()
+
+    async def _news(
+        self, follower: Follower, told: _Told, repository: RepositoryId
+    ) -> Sequence[Change | Deleted | Gap] | None:
+        """What a follower is to be told next of a repository, if anything; None where nobody can tell just now."""
+        record = follower.ended.get(repository, self._table.records.get(repository))
+        if record is not None and told.is_news(record):
+            return await self._events(record, told.after(repository))
+        if repository in follower.ended:
+            if record is None and told.knows(repository):  # nobody knows its name and last generation any more
+                return [
+                    Deleted(RepositoryPosition(repository, RepositoryName(""), Generation(told.after(repository) + 1)))
+                ]
+            del follower.ended[repository]
+            told.let_go(repository)
+        return []
 
     async def _events(self, record: Record, after: Generation) -> Sequence[Change | Deleted | Gap] | None:
         """What was written after a generation, a page of it; None where nobody can tell just now."""
@@ -177,13 +190,14 @@ class _Told:
         unknown = self._known.difference(record.repository for record in records)
         return [record.repository for record in records if self.is_news(record)], sorted(unknown)
 
-    def forget(self, repository: RepositoryId) -> list[Deleted]:
-        """Let go of one that the cluster has forgotten; its end, where that is still to be told. Nobody knows its name any more."""
-        after = self._generations.pop(repository, Generation(0))
-        if repository not in self._known:
-            return []
-        self._known.remove(repository)
-        return [Deleted(RepositoryPosition(repository, RepositoryName(""), Generation(after + 1)))]
+    def knows(self, repository: RepositoryId) -> bool:
+        """Whether the follower has heard of it, and not of its end."""
+        return repository in self._known
+
+    def let_go(self, repository: RepositoryId) -> None:
+        """Keep nothing of one that will never move again."""
+        self._generations.pop(repository, None)
+        self._known.discard(repository)
 
     def is_news(self, record: Record) -> bool:
         """Whether the follower wants to hear of a record that stands like this."""

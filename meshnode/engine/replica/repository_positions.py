@@ -5,6 +5,9 @@
 
 What rests is read again only where the watch had a gap, and once a day: that is how late a lost hint may be found. A
 follower is told which repositories moved, not what happened: it holds one entry a repository however slow it is.
+
+Repositories that are deleted for good may outnumber the living by far, so the table has none: their last record goes to those who
+follow just then, and to whoever asks about them later.
 """
 
 from __future__ import annotations
@@ -12,18 +15,19 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import aclosing, contextmanager
+from itertools import islice
 from typing import Final
 
 from meshnode.base.background import both
 from meshnode.base.errors import CatalogUnavailable, Corrupt
 from meshnode.base.ids import RepositoryId
-from meshnode.core.keys import RECORDS, record_key
-from meshnode.core.record import Record, RepositoryState, decode_record
+from meshnode.core.forgetting import decode_forgetting
+from meshnode.core.keys import FORGETTING, RECORDS, record_key
+from meshnode.core.record import Record, RepositoryState, decode_record, looks_deleted
 from meshnode.engine.ground.entry_feed import FULL_MS, PAGE
 from meshnode.engine.ground.site import Site
-from meshnode.engine.replica.forgetting import read_forgetting
 from meshnode.ports import Entry
 
 log = logging.getLogger("meshnode.engine")
@@ -39,12 +43,19 @@ class Follower:
     def __init__(self) -> None:
         self.moved: OrderedDict[RepositoryId, None] = OrderedDict()
         """The longest waiting first. A dict finds its first entry the slower the more were taken away before it."""
+        self.ended: dict[RepositoryId, Record | None] = {}
+        """Those of them that are deleted for good, with their last records; None where the cluster has forgotten that."""
         self._woken = asyncio.Event()
 
     def note(self, repository: RepositoryId) -> None:
         """Tell it that a repository moved."""
         self.moved[repository] = None
         self._woken.set()
+
+    def note_end(self, repository: RepositoryId, record: Record | None) -> None:
+        """Tell it that a repository is deleted for good."""
+        self.ended[repository] = record
+        self.note(repository)
 
     def wake(self) -> None:
         """Have it look around."""
@@ -57,7 +68,7 @@ class Follower:
 
 
 class PositionsTable:
-    """Records of all repositories by id, while somebody follows."""
+    """Records of all active repositories by id, while somebody follows."""
 
     def __init__(self, site: Site) -> None:
         self._catalog = site.catalog
@@ -68,6 +79,7 @@ class PositionsTable:
         self._task: asyncio.Task[None] | None = None
         self._complete: asyncio.Future[None] | None = None
         self._hinted: dict[str, None] = {}
+        self._asked: dict[Follower, list[RepositoryId]] = {}
         self._is_all_hinted = False
         self._hint = asyncio.Event()
 
@@ -88,6 +100,7 @@ class PositionsTable:
             yield
         finally:
             self._followers.discard(follower)
+            self._asked.pop(follower, None)
             if not self._followers:
                 self._task.cancel()
                 self._task = None
@@ -108,16 +121,11 @@ class PositionsTable:
         if self._task is None or self._task.done():
             raise CatalogUnavailable("this node follows the catalog no longer; ask another one")
 
-    async def forgotten_among(self, repositories: Sequence[RepositoryId]) -> list[RepositoryId]:
-        """Those without a record, in a cluster that has forgotten deleted ones. Raises CatalogUnavailable, Corrupt."""
-        if not repositories or not (await read_forgetting(self._catalog))[0].forgotten:
-            return []
-        gone: list[RepositoryId] = []
-        for start in range(0, len(repositories), BATCH):
-            some = repositories[start : start + BATCH]
-            entries = await self._catalog.get([record_key(repository) for repository in some])
-            gone += [repository for repository, entry in zip(some, entries, strict=True) if entry is None]
-        return gone
+    def ask_about(self, follower: Follower, repositories: Sequence[RepositoryId]) -> None:
+        """Have a follower told what became of repositories that it knows and the table does not."""
+        if repositories:
+            self._asked[follower] = list(repositories)
+            self._hint.set()
 
     def _wake_all(self) -> None:
         for follower in self._followers:
@@ -149,18 +157,13 @@ class PositionsTable:
                 if self._is_all_hinted:
                     self._is_all_hinted = False
                     self._hinted.clear()
-                    await self._read_all()
+                    async for entry in self._all():
+                        self._take(entry)
                     if self._complete is not None and not self._complete.done():
                         self._complete.set_result(None)
-                while self._hinted:
-                    keys = list(self._hinted)[:BATCH]
-                    for key in keys:  # before they are read: a hint that comes meanwhile may be newer than the answer
-                        del self._hinted[key]
-                    for key, found in zip(keys, await self._catalog.get(keys), strict=True):
-                        if found is None:
-                            self._drop(RepositoryId(key.removeprefix(RECORDS)))
-                        else:
-                            self._take(found)
+                while self._hinted or self._asked:
+                    await self._read_hinted()
+                    await self._read_asked()
             except CatalogUnavailable as error:
                 if self._complete is not None and not self._complete.done():
                     self._complete.set_exception(error)
@@ -170,37 +173,66 @@ class PositionsTable:
                 self._hint.set()
                 await self._clock.sleep(RETRY_MS)
 
-    async def _read_all(self) -> None:
-        last, unseen = "", set(self.records)
+    async def _read_hinted(self) -> None:
+        keys = list(islice(self._hinted, BATCH))
+        for key in keys:  # before they are read: a hint that comes meanwhile may be newer than the answer
+            del self._hinted[key]
+        for found in await self._catalog.get(keys) if keys else ():
+            if found is not None:
+                self._take(found)
+
+    async def _read_asked(self) -> None:
+        """Look up some of one follower's. By turns with hints and never beside them, so that no older record follows a newer one."""
+        if not self._asked:
+            return
+        follower, repositories = next(iter(self._asked.items()))
+        some = repositories[1 - BATCH :]
+        *entries, note = await self._catalog.get([*map(record_key, some), FORGETTING])
+        del repositories[1 - BATCH :]
+        if self._asked.pop(follower, None):
+            self._asked[follower] = repositories
+        for repository, entry in zip(some, entries, strict=True):
+            if entry is not None:
+                self._take(entry, asker=follower)
+            elif _has_forgotten(note):
+                follower.note_end(repository, None)
+
+    async def _all(self) -> AsyncIterator[Entry]:
+        last = ""
         while True:
             page = await self._catalog.range(RECORDS, after=last, limit=PAGE)
             for entry in page:
-                unseen.discard(RepositoryId(entry.key.removeprefix(RECORDS)))
-                self._take(entry)
+                yield entry
             if len(page) < PAGE:
-                break
+                return
             last = page[-1].key
-        for repository in unseen:
-            self._drop(repository)
 
-    def _drop(self, repository: RepositoryId) -> None:
-        """Forget one that has no record any more. Where it was not deleted, the catalog went back, and nobody is told."""
+    def _take(self, entry: Entry, asker: Follower | None = None) -> None:
+        repository = RepositoryId(entry.key.removeprefix(RECORDS))
         known = self.records.get(repository)
-        if known is not None and known.state is RepositoryState.DELETED:
-            del self.records[repository]
-            for follower in self._followers:
-                follower.note(repository)
-
-    def _take(self, entry: Entry) -> None:
+        if known is None and asker is None and looks_deleted(entry.value):
+            return
         try:
             record = decode_record(entry.value)
         except Corrupt as error:
             log.error("record_unreadable", extra={"key": entry.key, "error": str(error)})  # noqa: TRY400 - a fact
             return
-        if record.state is RepositoryState.ABANDONED:
-            return
-        known = self.records.get(record.repository)
-        self.records[record.repository] = record
-        if known is None or known.generation != record.generation:
-            for follower in self._followers:
-                follower.note(record.repository)
+        if record.state is RepositoryState.ACTIVE:
+            self.records[repository] = record
+            if known is None or known.generation != record.generation:
+                for follower in self._followers:
+                    follower.note(repository)
+        elif record.state is RepositoryState.DELETED:
+            if self.records.pop(repository, None) is not None:
+                for follower in self._followers:
+                    follower.note_end(repository, record)
+            elif asker is not None:
+                asker.note_end(repository, record)
+
+
+def _has_forgotten(note: Entry | None) -> bool:
+    """Whether a repository without a record may be one that was deleted."""
+    try:
+        return note is not None and decode_forgetting(note.value, note.revision).forgotten > 0
+    except Corrupt:
+        return False

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshnode.core.forgetting import MILESTONES, Forgetting, Milestone, decode_forgetting, encode_forgetting
+from meshnode.core.record import RepositoryState, encode_record, looks_deleted
+from tests.unit.core.builders import a_record
 
 KEPT_MS = 1_000
 
@@ -38,3 +40,9 @@ def test_a_clock_that_is_behind_notes_nothing() -> None:
 def test_a_note_that_was_copied_to_a_younger_catalog_says_nothing(noted: Forgetting) -> None:
     assert decode_forgetting(encode_forgetting(noted), 41) == noted
     assert decode_forgetting(encode_forgetting(noted), 7) == Forgetting()
+
+
+@pytest.mark.parametrize("state", RepositoryState)
+def test_only_a_deleted_record_looks_deleted_whatever_its_name(state: RepositoryState) -> None:
+    value = encode_record(a_record(state=state, name='x","state":"deleted"'))
+    assert looks_deleted(value) == (state is RepositoryState.DELETED)

@@ -38,9 +38,8 @@ class Table:
     async def until_complete(self) -> None:
         return
 
-    async def forgotten_among(self, repositories: list[RepositoryId]) -> list[RepositoryId]:
+    def ask_about(self, _: Follower, repositories: list[RepositoryId]) -> None:
         assert not repositories
-        return []
 
     def check_current(self) -> None:
         return
