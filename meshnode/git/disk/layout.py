@@ -82,7 +82,8 @@ class Layout:
     """Paths of one node's data directory. Implements `GitDirectories`."""
 
     def __init__(self, data: Path) -> None:
-        self.data = data.absolute()
+        self.data = data.resolve() if ".." in data.parts else data.absolute()
+        """Without "..": paths that are made from it are shortened as texts, which a link before one would lead astray."""
         self.repositories = self.data / "repositories"
         self.incoming = self.data / "incoming"
         self.damaged = self.data / "damaged"
@@ -180,16 +181,16 @@ class Layout:
         Reads one small file for each repository of the partition; asked only before something is removed. `alone` has the ids of
         those that are known to have no alternates: they are passed over, and those that are found so are added.
         """
-        objects, partition = self.objects(key), self.repository(key).parent
+        partition = self.repository(key).parent
         alone = set() if alone is None else alone
         for name in _names(partition):
             if name not in alone and name != key.repository:
-                shared = alternates_of(partition / name)
-                if objects in shared:
+                shared = lenders_of(partition / name)
+                if key.repository in shared:
                     return True
                 if not shared:
                     alone.add(name)
-        return any(objects in alternates_of(self.damaged / name) for name in _names(self.damaged))
+        return any(key.repository in lenders_of(self.damaged / name) for name in _names(self.damaged))
 
     def alternate_lines(self, key: ReplicaKey, parent: Path) -> str:
         """The `objects/info/alternates` that leads from a replica to `parent`, a git directory.
@@ -207,6 +208,11 @@ def alternates_of(repository: Path) -> list[Path]:
     data = read_file(objects / "info" / "alternates") or b""
     lines = os.fsdecode(data).splitlines()
     return [Path(os.path.normpath(objects / line)) for line in lines if line and not line.startswith("#")]
+
+
+def lenders_of(repository: Path) -> list[str]:
+    """Names of the directories whose objects a repository shares. Each is a node's only one, however the way to it is spelled."""
+    return [objects.parent.name for objects in alternates_of(repository)]
 
 
 def skeleton_files(object_format: str) -> dict[str, bytes]:

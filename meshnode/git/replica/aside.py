@@ -18,7 +18,7 @@ from meshnode.base.ids import parse_partition_id, parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import read_file, sync_directory, sync_tree, write_durable
-from meshnode.git.disk.layout import Layout, alternates_of, object_format_of, write_skeleton
+from meshnode.git.disk.layout import Layout, alternates_of, lenders_of, object_format_of, write_skeleton
 from meshnode.git.replica.creation import install
 from meshnode.git.replica.description import describe_replica
 from meshnode.git.replica.removal import empty_trash
@@ -142,7 +142,7 @@ def _take_packs(source: Path, target: Path) -> None:
 def _has_readers(layout: Layout, key: ReplicaKey, copy: Path) -> bool:
     """Whether a fork finds objects by the copy's place in `damaged/`."""
     others = [*layout.repository(key).parent.iterdir(), *layout.damaged.iterdir()]
-    return any(copy / "objects" in alternates_of(other) for other in others if other != copy)
+    return any(copy.name in lenders_of(other) for other in others if other != copy)
 
 
 def _free_place(layout: Layout, key: ReplicaKey) -> Path:

@@ -125,9 +125,8 @@ def empty_trash(layout: Layout) -> None:
 
 def _parents(layout: Layout, key: ReplicaKey) -> list[ReplicaKey]:
     """The replicas of the partition whose objects this one shares."""
-    partition = layout.repository(key).parent
     return [
         ReplicaKey(key.home, parse_repository_id(objects.parent.name))
         for objects in alternates_of(layout.repository(key))
-        if objects.parent.parent == partition
+        if objects.parent.parent.name == str(key.home)
     ]
