@@ -33,7 +33,7 @@ from __future__ import annotations
 import os
 from collections.abc import Container, Iterator
 from functools import lru_cache
-from itertools import count
+from itertools import chain, count
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -41,6 +41,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import PartitionId, RoundId, parse_partition_id, parse_repository_id, parse_round_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
+from meshnode.git.disk.borrowers import Borrowers
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import read_file, sync_directory, write_durable, write_new
 
@@ -91,6 +92,7 @@ class Layout:
         self.redo = self.data / "redo"
         self.touched = self.data / "touched"
         self.node_lock = self.data / "lock"
+        self.borrowers = Borrowers()
         self._repository = lru_cache(PATHS_KEPT)(self._make_repository)
         self._inside = lru_cache(INSIDE_KEPT)(self._make_inside)
 
@@ -175,30 +177,30 @@ class Layout:
                 if not is_exact or _has_state(f"{partition}/{name}"):
                     yield key
 
-    def has_dependents(self, key: ReplicaKey, alone: set[str] | None = None) -> bool:
-        """Whether another directory of this node shares the replica's objects through its alternates.
+    def read_borrowers(self, home: PartitionId) -> None:
+        """Note who shares whose objects in a partition, unless that is done: one small file is read for each of its repositories."""
+        if home not in self.borrowers.read:
+            partition = self.repositories / str(parse_partition_id(home))
+            for name in _names(partition):
+                self.borrowers.note(name, lenders_of(partition / name))
+            self.borrowers.read.add(home)
 
-        Reads one small file for each repository of the partition; asked only before something is removed. `alone` has the ids of
-        those that are known to have no alternates: they are passed over, and those that are found so are added.
-        """
+    def has_dependents(self, key: ReplicaKey) -> bool:
+        """Whether another directory of this node shares the replica's objects through its alternates."""
+        self.read_borrowers(key.home)
         partition = self.repository(key).parent
-        alone = set() if alone is None else alone
-        for name in _names(partition):
-            if name not in alone and name != key.repository:
-                shared = lenders_of(partition / name)
-                if key.repository in shared:
-                    return True
-                if not shared:
-                    alone.add(name)
-        return any(key.repository in lenders_of(self.damaged / name) for name in _names(self.damaged))
+        forks = (partition / name for name in self.borrowers.of(key.repository) if name != key.repository)
+        aside = (self.damaged / name for name in _names(self.damaged))
+        return any(key.repository in lenders_of(other) for other in chain(forks, aside))
 
     def alternate_lines(self, key: ReplicaKey, parent: Path) -> str:
         """The `objects/info/alternates` that leads from a replica to `parent`, a git directory.
 
         What the parent itself shares comes first, oldest first: git follows alternates of alternates five deep only,
-        and does not follow one again that it knows.
+        and does not follow one again that it knows. The replica counts as their borrower from now on.
         """
         shared = [*alternates_of(parent), parent / "objects"]
+        self.borrowers.note(key.repository, [objects.parent.name for objects in shared])
         return "".join(os.path.relpath(objects, self.objects(key)) + "\n" for objects in shared)
 
 

@@ -118,6 +118,7 @@ def put_back(layout: Layout, key: ReplicaKey, copy: AsideCopy) -> None:
         _take_packs(target / "objects" / "pack", source / "objects" / "pack")
         durable.rename(target, layout.place_in_trash(target))
     durable.unlink(source / "mesh" / _REASON, is_missing_fine=True)
+    layout.borrowers.note(key.repository, lenders_of(source))
     install(source, target)
     sync_directory(source.parent)
     if _has_readers(layout, key, source):

@@ -89,7 +89,7 @@ class ReplicaFiles:
         self._replication = replication
         self._states: LruCache[ReplicaKey, ReplicaState] = LruCache(STATES_KEPT)
         self._held: Held = {}
-        self._alone: tuple[PartitionId | None, set[str]] = None, set()
+        self._reading = asyncio.Lock()
         self._listing = asyncio.Lock()
 
     async def list_keys(self, homes: Container[PartitionId] | None, *, is_exact: bool) -> Collection[ReplicaKey]:
@@ -227,7 +227,6 @@ class ReplicaFiles:
     def remember(self, state: ReplicaState) -> None:
         """Keep the state that the files now say."""
         self._states.put(state.key, state)
-        self._alone[1].discard(state.key.repository)
 
     def forget(self, key: ReplicaKey) -> None:
         """Read the files again next time."""
@@ -235,16 +234,12 @@ class ReplicaFiles:
         self.snapshots.drop(key)
         self.request_keys.forget(key)
         self.recent_rounds.forget(key)
-        self._alone[1].discard(key.repository)
 
-    async def has_dependents(self, key: ReplicaKey) -> bool:
-        """As `Layout.has_dependents`, for whoever asks it of one replica of a home after the other. The caller holds the home's lock.
-
-        What was found holds until `remember` or `forget`: one of them comes with every directory that is made or replaced.
-        """
-        if self._alone[0] != key.home:
-            self._alone = key.home, set()
-        return await on_disk(self.layout.has_dependents, key, self._alone[1])
+    async def read_borrowers(self, home: PartitionId) -> None:
+        """`Layout.read_borrowers` before the home's lock is taken, which forks wait for; in one thread at most."""
+        if home not in self.layout.borrowers.read:
+            async with self._reading:
+                await on_disk(self.layout.read_borrowers, home)
 
     @asynccontextmanager
     async def changing(self, key: ReplicaKey) -> AsyncIterator[None]:

@@ -387,8 +387,9 @@ class GitReplicaStore:
                 await on_disk(put_back, self._layout, key, copy)
 
     async def _drop(self, key: ReplicaKey) -> bool:
+        await self._replicas.read_borrowers(key.home)
         async with self._replicas.changing(key), self._replicas.lock(key.home):
-            if await self._replicas.has_dependents(key):
+            if await on_disk(self._layout.has_dependents, key):
                 return False
             await on_disk(remove_replica, self._layout, key)
             self._replicas.forget(key)

@@ -6,7 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from meshnode.base.ids import RepositoryId
 from meshnode.core.round import ReplicaKey, WriteKind
+from meshnode.git.disk import layout
+from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.stores import Stores
 from tests.contract.replica_fixtures import (
@@ -74,5 +77,49 @@ async def test_a_fork_that_was_put_back_keeps_its_parent_under_another_spelling(
     await stores.store.put_back(FORK, (await stores.store.list_aside(FORK))[0])
 
     stores = GitTestDisk(places / "deep/data", source, GitCommands()).open()
+    await delete(stores, parent)
+    assert await stores.reader.fsck(FORK) == []
+
+
+def key_of(number: int) -> ReplicaKey:
+    return ReplicaKey(KEY.home, RepositoryId(f"{number:032x}"))
+
+
+async def test_a_delete_looks_into_none_of_the_forks_beside_it(git_disk: GitTestDisk, monkeypatch) -> None:
+    stores = git_disk.open()
+    parent = await with_a_commit(git_disk, stores)
+    forks = [await forked(stores, parent, key_of(number)) for number in range(6)]
+    stores = git_disk.open()
+    await delete(stores, forks.pop())
+    await delete(stores, await forked(stores, forks[0]))
+
+    read = []
+    monkeypatch.setattr(layout, "alternates_of", lambda path: read.append(path.name) or alternates_of(path))
+    await delete(stores, forks[0])
+    assert set(read) == {key_of(0).repository}
+    assert sorted(stores.replicas.layout.borrowers.of(KEY.repository)) == [key_of(n).repository for n in range(1, 5)]
+
+
+@pytest.mark.parametrize("way", ["before a restart", "by a round", "by a repair", "by being put back"])
+async def test_a_parent_stays_however_its_fork_came(git_disk: GitTestDisk, way: str) -> None:
+    stores = git_disk.open()
+    parent = await with_a_commit(git_disk, stores)
+    if way != "by a round":
+        await forked(stores, parent)
+        state, refs = await stores.store.load(FORK), dict((await stores.reader.snapshot(FORK)).refs)
+    if way == "by a repair":
+        assert await stores.store.drop(FORK)
+    elif way == "by being put back":
+        await stores.store.set_aside(FORK, "testing")
+
+    stores = git_disk.open()
+    await stores.replicas.read_borrowers(KEY.home)
+    if way == "by a round":
+        await forked(stores, parent)
+    elif way == "by a repair":
+        await stores.store.replace(state, refs, None)
+    elif way == "by being put back":
+        await stores.store.put_back(FORK, (await stores.store.list_aside(FORK))[0])
+    assert not await stores.store.drop(KEY)
     await delete(stores, parent)
     assert await stores.reader.fsck(FORK) == []

@@ -343,7 +343,7 @@ async def test_opening_again_throws_quarantines_and_the_trash_away(git_disk: Git
     assert await stores.store.load(KEY) is not None
 
 
-async def test_dropping_all_replicas_of_a_partition_reads_the_alternates_of_each_once(tmp_path, monkeypatch) -> None:
+async def test_dropping_all_replicas_of_a_partition_reads_the_alternates_of_each_twice(tmp_path, monkeypatch) -> None:
     store = open_stores(tmp_path, GitCommands()).store
     keys = [ReplicaKey(KEY.home, RepositoryId(f"{number:032x}")) for number in range(8)]
     for writes in map(Writes, keys):
@@ -353,4 +353,4 @@ async def test_dropping_all_replicas_of_a_partition_reads_the_alternates_of_each
     read = []
     monkeypatch.setattr("meshnode.git.disk.layout.alternates_of", lambda path: read.append(path.name) or [])
     assert all([await store.drop(key) for key in keys])
-    assert read == [key.repository for key in keys[1:]]
+    assert read == [key.repository for key in keys] * 2  # for all, then for its own removal
