@@ -7,6 +7,9 @@ A replica is in the queue once and under repair once; who asks for it meanwhile 
 
 Those that a start finds a few writes behind have a queue and slots of their own, in which nothing is fetched: they wait for no large
 transfer, and share their syncs. One that needs a fetch after all joins the others.
+
+A fork that is to be filled waits for its parent, once and without a slot, so that it shares that one's objects; not for a parent whose
+repair keeps failing.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.queued_semaphore import QueuedSemaphore
 from meshnode.engine.ground.site import Site
-from meshnode.engine.replica.repairer import Repairer
+from meshnode.engine.replica.repairer import NeedsParent, Repairer
 from meshnode.engine.replica.sync import NeedsFetch
 
 log = logging.getLogger("meshnode.engine")
@@ -40,6 +43,8 @@ log = logging.getLogger("meshnode.engine")
 RETRY_MS: Final = (250, 500, 1_000, 2_000, 5_000, 10_000)
 """Pauses after turns that failed or found no source."""
 REPLAYS_PER_SLOT: Final = 4
+PARENT_FAILURES_MAX: Final = 5
+"""After so many turns in vain, some ten seconds, forks do without their parent."""
 _LOOK_MS: Final = 20
 """Time between two looks whether everything has had its turn."""
 
@@ -78,6 +83,9 @@ class RepairQueue:
         self._failures: dict[ReplicaKey, int] = {}
         self._resting: set[ReplicaKey] = set()
         """Replicas whose own disk kept them from being repaired, until their next try."""
+        self._forks: dict[ReplicaKey, list[tuple[ReplicaKey, int]]] = {}
+        """Those that wait for a parent, with their priorities. They count as queued."""
+        self._has_waited: set[ReplicaKey] = set()
 
     def enqueue(self, key: ReplicaKey, reason: str, priority: int = 1, *, is_close: bool = False) -> None:
         """Have a replica compared with its record; `priority` is the number of its consistent replicas.
@@ -122,24 +130,34 @@ class RepairQueue:
             self._supervisor.spawn("repair", self._work(line, key, self._queued.pop(key), priority))
 
     async def _work(self, line: _Line, key: ReplicaKey, reason: str, priority: int) -> None:
-        needs_fetch = False
+        needs_fetch, parent = False, None
         try:
             await self._turn(key, reason, may_fetch=line is self._fetches)
         except NeedsFetch:
             needs_fetch = True
+        except NeedsParent as need:
+            parent = need.parent
         finally:
             line.slots.release()
             self._running.discard(key)
             self._activity.note_repair_over(key)
         if needs_fetch:
             self.enqueue(key, reason, priority)
+        elif parent is not None:
+            self._queued[key] = reason
+            self._has_waited.add(key)
+            self._forks.setdefault(parent, []).append((key, priority))
+            if parent not in self._failures:  # else its next try comes
+                self.enqueue(parent, "a fork waits for it", priority)
         if key in self._again:
             self._again.discard(key)
             self.enqueue(key, "asked again while it was repaired")
 
     async def _turn(self, key: ReplicaKey, reason: str, *, may_fetch: bool) -> None:
         try:
-            is_done = await self._repairer.repair(key, reason, may_fetch=may_fetch)
+            is_done = await self._repairer.repair(
+                key, reason, may_fetch=may_fetch, may_wait=key not in self._has_waited
+            )
         except (CatalogUnavailable, OutcomeUnknown, PeerUnavailable, ReplicaBehind, RepositoryNotFound) as error:
             self._meter.count_repair("postponed")
             log.info("repair_postponed", extra={"repository": key.repository, "reason": reason, "error": str(error)})
@@ -154,10 +172,14 @@ class RepairQueue:
             log.exception("repair_failed", extra={"repository": key.repository, "reason": reason})
             self._resting.add(key)
             is_done = False
+        failures = self._failures.get(key, 0)
+        if is_done or failures >= PARENT_FAILURES_MAX:
+            for fork, priority in self._forks.pop(key, ()):
+                self._fetches.queue.put_nowait((priority, next(self._order), fork))
         if is_done:
             self._failures.pop(key, None)
+            self._has_waited.discard(key)
             return
-        failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
         pause_ms = RETRY_MS[min(failures, len(RETRY_MS) - 1)]
         self._supervisor.spawn("repair-retry", self._enqueue_later(key, pause_ms))

@@ -60,6 +60,14 @@ SETTLE_MS: Final = 5_000
 """How long a replica may take to apply what is published before it is no replica to read from."""
 
 
+class NeedsParent(Exception):
+    """A fork would get a copy of all that its parent is about to bring here."""
+
+    def __init__(self, parent: ReplicaKey) -> None:
+        super().__init__()
+        self.parent = parent
+
+
 class Repairer:
     """Walks the steps of one replica at a time, for whoever decides which one."""
 
@@ -89,8 +97,11 @@ class Repairer:
         self._on_left = on_left
         self._meter = site.meter
 
-    async def repair(self, key: ReplicaKey, reason: str, *, may_fetch: bool = True) -> bool:
-        """Walk the steps for one replica; False means: try again later. Raises NeedsFetch, unless it `may_fetch`."""
+    async def repair(self, key: ReplicaKey, reason: str, *, may_fetch: bool = True, may_wait: bool = False) -> bool:
+        """Walk the steps for one replica; False means: try again later.
+
+        Raises NeedsFetch, unless it `may_fetch`, and NeedsParent, where it `may_wait`.
+        """
         await self._replicas.ready(key)
         for _ in range(STEPS_MAX):
             if self._activity.is_damaged(key):
@@ -139,6 +150,8 @@ class Repairer:
                             key, f"generation {state.generation} here is of another line than the record's"
                         )
                         continue
+                    if may_wait:
+                        await self._check_parent(at.record, state)
                     self._show(key, plan.sources[0], f"repairing: {plan.reason}")
                     log.info("repair_step", extra={"repository": key.repository, "reason": reason, "plan": plan.reason})
                     try:
@@ -150,6 +163,15 @@ class Repairer:
                         if not await self._put_back(key, at.record, state):
                             raise
         return False
+
+    async def _check_parent(self, record: Record, state: ReplicaState | None) -> None:
+        """Raise NeedsParent for a fork that has nothing yet, where its parent lives and has nothing here either."""
+        if record.state is not RepositoryState.ACTIVE or record.fork_parent is None or (state and state.generation):
+            return
+        if await self._synchroniser.parent_here(record.key, record.fork_parent) is None:
+            parent = await self._records.find_by_id(record.fork_parent)
+            if parent is not None and parent.state is RepositoryState.ACTIVE:
+                raise NeedsParent(parent.key)
 
     def _note_listing(self, key: ReplicaKey, record: Record, partition: Partition, reason: str) -> None:
         """Have it known that the record does not believe in this replica; one that is joining is not missed yet."""

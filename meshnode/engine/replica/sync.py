@@ -3,6 +3,7 @@
     history connects?  yes --> rounds of it that the journal holds are applied, a few small ones replayed (`replay.py`)
                                then objects the rest needs, references after the last of them
                        no  --> the peer's snapshot: objects this disk lacks, all references, HEAD
+                               a fork that has nothing yet stands on its parent's references, and shares what they lead to
     either way: fetch a pack, index and check it, replace under the replica's lock
 
 Transferring happens outside the replica's lock; only replacing holds it.
@@ -18,11 +19,11 @@ from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
-from meshnode.base.ids import Generation, NodeId, ObjectId, RefName, RefValue, RoundId
+from meshnode.base.ids import Generation, NodeId, ObjectId, RefName, RefValue, RoundId, parse_repository_id
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.participant import Position
 from meshnode.core.record import Record
-from meshnode.core.refs import digest_of, refs_after
+from meshnode.core.refs import EMPTY_DIGEST, digest_of, refs_after
 from meshnode.core.repair import is_connected_history, oids_among, wants_next_page
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.meter import Meter
@@ -216,13 +217,16 @@ class Synchroniser:
             raise Corrupt("references and digest do not match", peer=source, generation=wanted.generation)
         disk = self.replicas.disk
         tips = await in_background(len(goal.news), oids_among, goal.news)
-        missing = await self._find_missing(key, tips, has_references=local is not None)
+        haves: list[ObjectId] = []
+        if local is None and wanted.fork_parent is not None:
+            haves = await self._share_with_parent(wanted)
+            missing = sorted(set(tips).difference(haves))
+        elif (missing := await self._find_missing(key, tips, has_references=local is not None)) and local is not None:
+            haves = await in_background(len(local.refs), oids_among, local.refs.values())
         quarantine: RoundId | None = None
         if missing:
-            known = () if local is None else local.refs.values()
-            haves = (await in_background(len(known), oids_among, known))[:HAVES_MAX]
             with self.meter.repair_phase("fetch"):
-                quarantine = await self._fetch(key, source, wanted.object_format, missing, haves)
+                quarantine = await self._fetch(key, source, wanted, missing, haves[:HAVES_MAX])
         is_replaced = False
         try:
             history = await self._recent_history(key, source, goal)
@@ -237,6 +241,41 @@ class Synchroniser:
         finally:
             if quarantine is not None and not is_replaced:
                 await self.replicas.clean_up(disk.store.discard(key, quarantine))
+
+    async def _share_with_parent(self, fork: ReplicaState) -> list[ObjectId]:
+        """Have a fork read its parent's objects, where that is sound here; the tips of the parent that it finds so.
+
+        Whatever else it finds there counts for nothing: it may lie in a copy that was set aside.
+        """
+        parent = await self.parent_here(fork.key, fork.fork_parent)
+        if parent is None:
+            return []
+        disk = self.replicas.disk
+        async with self.replicas.locks.hold(fork.key):
+            if await disk.store.load(fork.key) is None:
+                empty = replace(
+                    fork, generation=Generation(0), round_id=None, refs_digest=EMPTY_DIGEST, is_deleted=False
+                )
+                await disk.store.replace(empty, {}, None)
+        tips = await in_background(len(parent.refs), oids_among, parent.refs.values())
+        with _own_damage():
+            absent = set(await disk.packs.missing(fork.key, tips))
+        return [tip for tip in tips if tip not in absent]
+
+    async def parent_here(self, fork: ReplicaKey, parent: str | None) -> RefsSnapshot | None:
+        """The references of a fork's parent; None where this node has no replica of it that can be built upon."""
+        if parent is None:
+            return None
+        key = ReplicaKey(fork.home, parse_repository_id(parent))
+        try:
+            await self.replicas.ready(key)
+            state = await self.replicas.disk.store.load(key)
+            if state is None or not state.generation or state.is_deleted or self.replicas.activity.is_damaged(key):
+                return None
+            return await self.replicas.disk.reader.snapshot(key)
+        except MeshError as error:
+            log.info("parent_not_used", extra={"repository": fork.repository, "error": str(error)})
+            return None
 
     async def _find_missing(self, key: ReplicaKey, tips: list[ObjectId], *, has_references: bool) -> list[ObjectId]:
         """The tips to be fetched: what is not here, and all of them where something is that leads to what is not.
@@ -277,11 +316,11 @@ class Synchroniser:
         return known if known and known[-1].round_id == next_.base_round_id else ()
 
     async def _fetch(
-        self, key: ReplicaKey, source: NodeId, object_format: str, wants: list[ObjectId], haves: list[ObjectId]
+        self, key: ReplicaKey, source: NodeId, wanted: ReplicaState, wants: list[ObjectId], haves: list[ObjectId]
     ) -> RoundId | None:
         """Fetch and index a pack; the quarantine it lies in, None where it turned out to be empty."""
         round_id = RoundId(self.entropy.new_id())
-        ingest = await self.replicas.disk.packs.open_ingest(key, round_id, object_format, sender=Sender.PEER)
+        ingest = await self.replicas.disk.packs.open_ingest(key, round_id, wanted.object_format, sender=Sender.PEER)
         is_complete = False
         try:
             async with aclosing(self.peers.fetch_objects(source, key, wants, haves)) as chunks:  # type: ignore[type-var]
@@ -291,11 +330,11 @@ class Synchroniser:
                     await self.pace.take(key, len(chunk))
             with _judged(source, haves):
                 fix = await ingest.finish()
-                if fix is None:
+                if fix is None and not (haves and wanted.fork_parent):  # a parent may have moved on from a fork's tips
                     raise RepositoryNotFound("the peer sent no objects", peer=source)
                 await ingest.check_connected(wants, is_for_others=False)
-            is_complete = True
-            return round_id
+            is_complete = fix is not None
+            return round_id if is_complete else None
         finally:
             await self.replicas.clean_up(self._end_fetch(ingest, key, None if is_complete else round_id))
 

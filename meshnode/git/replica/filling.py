@@ -9,6 +9,7 @@ filled again, and keeps the objects it has.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 
 from meshnode.base.errors import Corrupt
@@ -57,7 +58,9 @@ async def replace_replica(replicas: ReplicaFiles, state: ReplicaState, filling: 
     elif await on_disk(digest_of, refs) != state.refs_digest:
         raise Corrupt("references of the sync do not have its digest", repository=key.repository)
     git_dir = replicas.layout.repository(key)
-    await on_disk(_begin, replicas, state, is_new=old is None)
+    is_new_fork = old is None and state.fork_parent is not None
+    async with replicas.lock(key.home) if is_new_fork else nullcontext():  # its parent is there to stay, or gone
+        await on_disk(_begin, replicas, state, is_new=old is None)
     await on_disk(_take_objects, replicas, key, quarantine)
     disk = await read_disk(replicas.commands, git_dir, state.object_format)
     edits = await on_disk(edits_between, disk.refs, refs)
