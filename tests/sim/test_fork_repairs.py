@@ -111,3 +111,20 @@ def test_a_fork_leans_on_nothing_but_what_its_parents_references_name() -> None:
         assert await refilled(cluster, disk) == {FORKS[2]: {B}}
 
     play(story)
+
+
+def test_a_source_has_its_parents_files_written_before_it_leaves_out_what_a_peer_has() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        parent, fork = await cluster.record(PARENT), await cluster.wait_until_consistent(FORKS[0])
+        engine, looked = cluster.engine("n2"), []
+        reader = engine.world.disk.reader
+
+        async def snapshot(key, real=reader.snapshot):
+            looked.append(key)
+            return await real(key)
+
+        reader.snapshot = snapshot
+        assert [chunk async for chunk in engine.participant.fetch_objects(fork.key, [B], [A])]
+        assert parent.key in looked
+
+    play(story)

@@ -16,7 +16,7 @@ from typing import Final, assert_never
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
-from meshnode.base.ids import Generation, NodeId, ObjectId, RepositoryId, RoundId
+from meshnode.base.ids import Generation, NodeId, ObjectId, RepositoryId, RoundId, parse_repository_id
 from meshnode.base.waits import note_left_alone
 from meshnode.core import participant as rules
 from meshnode.core.inheritance import spell_out
@@ -386,10 +386,21 @@ class Participant:
         """Stream a pack for a peer's repair."""
         await self._replicas.ready(key)
         self._replicas.readers.note(key)
+        if haves:
+            with suppress(MeshError):
+                await self._make_parent_current(key)
         chunks = self._replicas.readers.counted(key, self._replicas.disk.packs.pack_objects(key, wants, haves))
         async with aclosing(chunks) as source:  # type: ignore[type-var]
             async for chunk in source:
                 yield chunk
+
+    async def _make_parent_current(self, key: ReplicaKey) -> None:
+        """Have all that is published of a fork's parent in its files: where git misses the tips that a peer has, it sends everything."""
+        state = await self._replicas.load(key)
+        if state is not None and state.fork_parent is not None:
+            parent = ReplicaKey(key.home, parse_repository_id(state.fork_parent))
+            await self._make_current(parent)
+            await self._replicas.disk.reader.snapshot(parent)
 
 
 def _holds(state: ReplicaState | None, round_id: RoundId) -> bool:

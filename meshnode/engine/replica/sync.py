@@ -220,7 +220,7 @@ class Synchroniser:
         haves: list[ObjectId] = []
         if local is None and wanted.fork_parent is not None:
             haves = await self._share_with_parent(wanted)
-            missing = sorted(set(tips).difference(haves))
+            missing = await in_background(len(tips) + len(haves), _without, tips, haves)
         elif (missing := await self._find_missing(key, tips, has_references=local is not None)) and local is not None:
             haves = await in_background(len(local.refs), oids_among, local.refs.values())
         quarantine: RoundId | None = None
@@ -259,8 +259,8 @@ class Synchroniser:
                 await disk.store.replace(empty, {}, None)
         tips = await in_background(len(parent.refs), oids_among, parent.refs.values())
         with _own_damage():
-            absent = set(await disk.packs.missing(fork.key, tips))
-        return [tip for tip in tips if tip not in absent]
+            absent = await disk.packs.missing(fork.key, tips)
+        return await in_background(len(tips), _without, tips, absent)
 
     async def parent_here(self, fork: ReplicaKey, parent: str | None) -> RefsSnapshot | None:
         """The references of a fork's parent; None where this node has no replica of it that can be built upon."""
@@ -367,6 +367,11 @@ def _own_damage() -> Iterator[None]:
         yield
     except Corrupt as error:
         raise NotWholeError(str(error)) from error
+
+
+def _without(oids: Sequence[ObjectId], others: Collection[ObjectId]) -> list[ObjectId]:
+    unwanted = set(others)
+    return [oid for oid in oids if oid not in unwanted]
 
 
 def _leads_on(position: Position, rounds: Sequence[Round]) -> bool:
