@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from meshnode.base.errors import Corrupt
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.decoding import Fields, decode
 from meshnode.core.formats import LEVEL_FIRST
@@ -68,6 +69,14 @@ def decode_forgetting(value: bytes, revision: int) -> Forgetting:
     noted = decode(value, "note of forgotten repositories", _forgetting)
     is_foreign = any(named >= revision for named in (noted.forgotten, *(one.revision for one in noted.milestones)))
     return Forgetting() if is_foreign else noted
+
+
+def forgotten_up_to(value: bytes, revision: int) -> int:
+    """`Forgetting.forgotten` of the entry; 0 where it cannot be read: a record that is missing is then explained by nothing."""
+    try:
+        return decode_forgetting(value, revision).forgotten
+    except Corrupt:
+        return 0
 
 
 def _forgetting(fields: Fields) -> Forgetting:

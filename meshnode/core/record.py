@@ -303,7 +303,7 @@ def summarise_record(value: bytes) -> RecordSummary:
 
 
 def looks_deleted(value: bytes) -> bool:
-    """Whether a record says that its repository is deleted for good, in a hundredth of the time that decoding takes.
+    """Whether a record says that its repository is deleted for good, without decoding it.
 
     Quotes within texts are escaped, so True is sure; one that was written with other spacing is not known.
     """

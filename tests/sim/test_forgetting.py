@@ -248,6 +248,19 @@ def test_such_a_disk_keeps_its_vote_for_a_create_that_has_no_record_yet() -> Non
     play(story)
 
 
+def test_a_note_that_cannot_be_read_keeps_no_node_from_starting() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.clock.sleep(2 * INTERVAL_MS + 1_000)
+        await cluster.catalog.transact([], [Put(keys.FORGETTING, b"{")])
+        await cluster.crash("n3")
+        await cluster.restart("n3")
+        assert await cluster.read("n3", NAME) == A
+        with pytest.raises(Corrupt):
+            await forgetter(cluster).run_once()
+
+    play(story)
+
+
 def test_a_catalog_that_went_back_is_still_noticed_where_something_was_forgotten() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await delete(cluster)

@@ -26,7 +26,7 @@ from meshnode.engine.ground.intervals import elapse, rest
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.ranges import PAGE, read_pages
 from meshnode.engine.ground.site import Site
-from meshnode.ports import Catalog, Compare, Delete, Peers, Put, ReplicaStore
+from meshnode.ports import Compare, Delete, Peers, Put, ReplicaStore
 
 log = logging.getLogger("meshnode.engine")
 
@@ -36,13 +36,7 @@ ASKED_MAX: Final = 400
 BATCH: Final = 32
 """Records in one transaction, with two writes each; the catalog takes 64."""
 REST_FACTOR: Final = 9
-"""It takes a tenth of the time at most."""
-
-
-async def read_forgetting(catalog: Catalog) -> tuple[Forgetting, int]:
-    """The catalog's entry and its revision. Raises CatalogUnavailable, Corrupt."""
-    (entry,) = await catalog.get([FORGETTING])
-    return (Forgetting(), 0) if entry is None else (decode_forgetting(entry.value, entry.revision), entry.revision)
+"""After each page of records, and what was done about them."""
 
 
 @dataclass(kw_only=True)
@@ -82,7 +76,9 @@ class Forgetter:
             MeshError: a node or the catalog did not answer, a record cannot be read, or the setting was raised meanwhile.
         """
         catalog, kept_ms = self.site.catalog, self.settings.forget_after_ms
-        noted, revision = await read_forgetting(catalog)
+        (entry,) = await catalog.get([FORGETTING])
+        revision = 0 if entry is None else entry.revision
+        noted = Forgetting() if entry is None else decode_forgetting(entry.value, revision)
         now = Milestone(revision=await catalog.transact([], []) or 0, at_ms=self.site.clock.wall_ms())
         if (wanted := noted.noting(now, kept_ms)) != noted:
             noted, revision = wanted, await self._note(wanted, revision)

@@ -22,8 +22,9 @@ from typing import Final, TypeVar
 
 from meshnode.base.errors import CatalogUnavailable, MeshError, OutcomeUnknown, ReplicaBehind
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.core.forgetting import forgotten_up_to
 from meshnode.core.formats import LATER_LOOKS
-from meshnode.core.keys import RECORDS, record_key
+from meshnode.core.keys import FORGETTING, RECORDS, record_key
 from meshnode.core.record import Record, decode_record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.entry_feed import KEYS_AT_ONCE
@@ -35,7 +36,6 @@ from meshnode.engine.replica.catalog_age import CatalogAge
 from meshnode.engine.replica.disowning import Disowning
 from meshnode.engine.replica.first_look import FirstLook
 from meshnode.engine.replica.first_use import REST_FACTOR, FirstUse
-from meshnode.engine.replica.forgetting import read_forgetting
 from meshnode.ports import LastRun, ReplicaStore
 
 log = logging.getLogger("meshnode.engine")
@@ -88,8 +88,8 @@ class Recovery:
 
     async def _put_away_forgotten(self, revision: int) -> None:
         """Where the disk is from before deletes that are forgotten, as one out of a backup is, set aside what has no record."""
-        noted, _ = await read_forgetting(self.site.catalog)
-        if revision >= noted.forgotten:
+        (note,) = await self.site.catalog.get([FORGETTING])
+        if note is None or revision >= forgotten_up_to(note.value, note.revision):
             return
         keys = list(await self.store.list_replicas())
         for start in range(0, len(keys), KEYS_AT_ONCE):

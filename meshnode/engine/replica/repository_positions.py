@@ -23,7 +23,7 @@ from typing import Final
 from meshnode.base.background import both
 from meshnode.base.errors import CatalogUnavailable, Corrupt
 from meshnode.base.ids import RepositoryId
-from meshnode.core.forgetting import decode_forgetting
+from meshnode.core.forgetting import forgotten_up_to
 from meshnode.core.keys import FORGETTING, RECORDS, record_key
 from meshnode.core.record import Record, RepositoryState, decode_record, looks_deleted
 from meshnode.engine.ground.entry_feed import FULL_MS, PAGE
@@ -194,7 +194,7 @@ class PositionsTable:
         for repository, entry in zip(some, entries, strict=True):
             if entry is not None:
                 self._take(entry, asker=follower)
-            elif _has_forgotten(note):
+            elif note is not None and forgotten_up_to(note.value, note.revision):
                 follower.note_end(repository, None)
 
     async def _all(self) -> AsyncIterator[Entry]:
@@ -228,11 +228,3 @@ class PositionsTable:
                     follower.note_end(repository, record)
             elif asker is not None:
                 asker.note_end(repository, record)
-
-
-def _has_forgotten(note: Entry | None) -> bool:
-    """Whether a repository without a record may be one that was deleted."""
-    try:
-        return note is not None and decode_forgetting(note.value, note.revision).forgotten > 0
-    except Corrupt:
-        return False
