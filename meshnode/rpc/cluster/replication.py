@@ -6,9 +6,10 @@ what a message says.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import ObjectId, parse_object_id, parse_round_id
 from meshnode.base.iterators import closing
@@ -91,8 +92,8 @@ class ReplicationServicer:
         key: ReplicaKey | None = None
         async for request in requests:
             key = key or _key(request.key, call)
-            wants += [parse_object_id(oid) for oid in request.wants]
-            haves += [parse_object_id(oid) for oid in request.haves]
+            wants += await _object_ids(request.wants)
+            haves += await _object_ids(request.haves)
             if len(wants) + len(haves) > OIDS_MAX:
                 raise InvalidRequest("too many wants and haves", oids_max=OIDS_MAX)
         if key is None:
@@ -125,3 +126,7 @@ def _key(message: pb.ReplicaKey, call: Call) -> ReplicaKey:
     key = key_of(message)
     call.facts["repository_id"] = key.repository
     return key
+
+
+async def _object_ids(texts: Sequence[str]) -> list[ObjectId]:
+    return await in_background(len(texts), lambda: [parse_object_id(text) for text in texts])
