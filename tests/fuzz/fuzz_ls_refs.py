@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import HEAD, Generation, ObjectId, RefName, RefValue
 from meshnode.git.process.pktline import FLUSH, format_packet
-from meshnode.git.protocol.ls_refs import format_answer, parse_arguments
+from meshnode.git.protocol.ls_refs import Arguments, LsRefs, format_answer
 from meshnode.git.replica.snapshot import snapshot_of
 from meshnode.ports import RefsSnapshot
 
@@ -29,6 +29,13 @@ _PREFIX = st.builds(
 EXAMPLES = st.lists(_PREFIX | st.sampled_from([b"peel", b"symrefs", b"unborn", b"x", b"ref-prefix "]), max_size=6).map(
     b"\n".join
 )
+
+
+def parse_arguments(packets: list[bytes]) -> LsRefs:
+    arguments = Arguments()
+    for packet in packets:
+        arguments.add(packet)
+    return arguments.wanted()
 
 
 def check_ls_refs(data: bytes) -> None:

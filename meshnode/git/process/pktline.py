@@ -10,6 +10,7 @@ Source: gitprotocol-common(5), gitprotocol-v2(5).
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import AsyncIterator
 from enum import Enum
@@ -21,6 +22,8 @@ DATA_BYTES_MAX: Final = 65_516
 """Most bytes one packet carries: 65,520 less the length itself."""
 BAND_BYTES_MAX: Final = DATA_BYTES_MAX - 1
 """Most bytes one side-band-64k packet carries: the band number takes one."""
+PACKETS_PER_TURN: Final = 1_000
+"""Packets taken in one turn of the event loop, some 4 us each: what has come is read without a wait, and 256 KiB can be 65,000."""
 
 _HEAD_BYTES: Final = 4
 _LENGTH = re.compile(rb"[0-9a-fA-F]{4}\Z")
@@ -77,6 +80,7 @@ class PacketParser:
     def __init__(self) -> None:
         self._buffer = bytearray()
         self._at = 0
+        self._taken = 0
 
     def feed(self, data: bytes) -> None:
         """Take the next bytes."""
@@ -110,6 +114,13 @@ class PacketParser:
         self._at = end
         return bytes(self._buffer[start:end])
 
+    async def next_in_turn(self) -> Packet | None:
+        """As `next`, on the event loop: now and then others go first."""
+        self._taken += 1
+        if self._taken % PACKETS_PER_TURN == 0:
+            await asyncio.sleep(0)
+        return self.next()
+
     def rest(self) -> bytes:
         """Take out the bytes that no packet was made of."""
         result = bytes(self._buffer[self._at :])
@@ -135,7 +146,7 @@ class PacketReader:
             InvalidRequest: a malformed length, or the stream ends inside a packet.
             Overloaded: more packets than `bytes_max` bytes of them.
         """
-        while (packet := self._parser.next()) is None:
+        while (packet := await self._parser.next_in_turn()) is None:
             chunk = await anext(self._source, None)
             if chunk is None:
                 if self._parser.rest():

@@ -10,9 +10,10 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from typing import Final
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.process.pktline import Marker, Packet, PacketParser, PacketReader, chomp, format_packet
@@ -52,7 +53,7 @@ class FetchRequest:
 
         Raises InvalidRequest: malformed, or longer than 128 MiB.
         """
-        await check(self.wants if self.fingerprint else self.wants + _wants_in(iter(self.framing.next, None)))
+        await check(self.wants if self.fingerprint else self.wants + await self._wants_that_came())
         yield self.begun
         if self.fingerprint:
             return
@@ -62,10 +63,16 @@ class FetchRequest:
             if size > REQUEST_BYTES_MAX:
                 raise InvalidRequest("the request is too long", bytes_max=REQUEST_BYTES_MAX)
             self.framing.feed(chunk)
-            await check(_wants_in(iter(self.framing.next, None)))
+            await check(await self._wants_that_came())
             yield chunk
         if self.framing.rest():
             raise InvalidRequest("the request ends inside a pkt-line")
+
+    async def _wants_that_came(self) -> tuple[str, ...]:
+        wants: list[str] = []
+        while (packet := await self.framing.next_in_turn()) is not None:
+            wants += _wanted_by(packet)
+        return tuple(wants)
 
 
 async def read_request(opening: list[Packet], reader: PacketReader, version: int) -> FetchRequest:
@@ -75,26 +82,30 @@ async def read_request(opening: list[Packet], reader: PacketReader, version: int
     """
     framing, packets = PacketParser(), list(opening)
     begun = bytearray(b"".join(map(format_packet, opening)))
-    whole = len(begun)
+    wants = [want for packet in opening for want in _wanted_by(packet)]
+    whole, is_filtered = len(begun), False
     rest = reader.rest()
     while len(begun) <= CLONE_BYTES_MAX and (chunk := await anext(rest, b"")):
         begun += chunk
         framing.feed(chunk)
-        while (packet := framing.next()) is not None:
+        while (packet := await framing.next_in_turn()) is not None:
             packets.append(packet)
             whole += len(format_packet(packet))
-            if isinstance(packet, bytes) and packet.startswith(b"have "):
-                return FetchRequest(begun=bytes(begun), framing=framing, rest=rest, wants=_wants_in(packets))
+            wants += _wanted_by(packet)
+            if isinstance(packet, bytes):
+                if packet.startswith(b"have "):
+                    return FetchRequest(begun=bytes(begun), framing=framing, rest=rest, wants=tuple(wants))
+                is_filtered = is_filtered or packet.startswith(b"filter ")
             if _is_end(packet, version):
                 return FetchRequest(
                     begun=bytes(begun[:whole]),
                     framing=framing,
                     rest=rest,
-                    wants=_wants_in(packets),
-                    fingerprint=_fingerprint(packets),
-                    is_filtered=any(isinstance(one, bytes) and one.startswith(b"filter ") for one in packets),
+                    wants=tuple(wants),
+                    fingerprint=await in_background(len(packets), _fingerprint, packets),
+                    is_filtered=is_filtered,
                 )
-    return FetchRequest(begun=bytes(begun), framing=framing, rest=rest, wants=_wants_in(packets))
+    return FetchRequest(begun=bytes(begun), framing=framing, rest=rest, wants=tuple(wants))
 
 
 def _is_end(packet: Packet, version: int) -> bool:
@@ -102,10 +113,10 @@ def _is_end(packet: Packet, version: int) -> bool:
     return packet is Marker.FLUSH if version == 2 else isinstance(packet, bytes) and chomp(packet) == b"done"
 
 
-def _wants_in(packets: Iterable[Packet]) -> tuple[str, ...]:
-    """What packets ask for, as `FetchRequest.wants`. Git takes capital letters too."""
-    found = (_WANT.match(packet) for packet in packets if isinstance(packet, bytes))
-    return tuple(want[1].decode().lower() for want in found if want is not None)
+def _wanted_by(packet: Packet) -> tuple[str, ...]:
+    """What a packet asks for, as `FetchRequest.wants`: one id or none. Git takes capital letters too."""
+    want = _WANT.match(packet) if isinstance(packet, bytes) else None
+    return () if want is None else (want[1].decode().lower(),)
 
 
 def _fingerprint(packets: list[Packet]) -> bytes:

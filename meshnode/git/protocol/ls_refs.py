@@ -35,27 +35,35 @@ class LsRefs:
     has_unborn: bool = False
 
 
-def parse_arguments(arguments: Sequence[bytes]) -> LsRefs:
-    """Understand the packets between the delimiter and the flush.
+class Arguments:
+    """The packets between the delimiter and the flush, as they come. Only what changes the answer is kept."""
 
-    Raises:
-        InvalidRequest: an argument that is none of ls-refs'.
-    """
-    prefixes: list[bytes] = []
-    flags: set[bytes] = set()
-    for argument in map(chomp, arguments):
+    def __init__(self) -> None:
+        self._prefixes: list[bytes] = []
+        self._flags: set[bytes] = set()
+
+    def __len__(self) -> int:
+        return len(self._prefixes) + len(self._flags)
+
+    def add(self, packet: bytes) -> None:
+        """Take the next one. Raises InvalidRequest: it is none of ls-refs'."""
+        argument = chomp(packet)
         if argument.startswith(_PREFIX):
-            prefixes.append(argument[len(_PREFIX) :])
+            if len(self._prefixes) < PREFIXES_MAX:
+                self._prefixes.append(argument[len(_PREFIX) :])
         elif argument in {b"peel", b"symrefs", b"unborn"}:
-            flags.add(argument)
+            self._flags.add(argument)
         else:
             raise InvalidRequest("unknown argument of ls-refs", argument=argument[:100].decode("utf-8", "replace"))
-    return LsRefs(
-        prefixes=tuple(sorted(set(prefixes))) if len(prefixes) < PREFIXES_MAX else (),
-        has_peeled=b"peel" in flags,
-        has_symrefs=b"symrefs" in flags,
-        has_unborn=b"unborn" in flags,
-    )
+
+    def wanted(self) -> LsRefs:
+        """What they ask for."""
+        return LsRefs(
+            prefixes=tuple(sorted(set(self._prefixes))) if len(self._prefixes) < PREFIXES_MAX else (),
+            has_peeled=b"peel" in self._flags,
+            has_symrefs=b"symrefs" in self._flags,
+            has_unborn=b"unborn" in self._flags,
+        )
 
 
 def format_answer(snapshot: RefsSnapshot, wanted: LsRefs) -> bytes:

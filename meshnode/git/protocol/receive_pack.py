@@ -13,7 +13,6 @@ Source: gitprotocol-pack(5), gitprotocol-capabilities(5), git's builtin/receive-
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import Final
@@ -40,7 +39,6 @@ COMMANDS_BYTES_MAX: Final = 128 << 20
 _CAPABILITY_BYTES: Final = 65_536
 ADVERTISED_BYTES_MAX: Final = 16 << 20
 """Advertisements that are kept; the next push makes one worthless."""
-_LINES_PER_TURN: Final = 1_000
 """Lines read before the loop runs again: some milliseconds."""
 _KEEP_ALIVE: Final = format_band(Band.DATA, b"")
 REASON_BYTES_MAX: Final = 256
@@ -80,8 +78,6 @@ class ReceivePackProtocol:
                 shallow.append(parse_object_id(oid, object_format=object_format))
                 continue
             lines.append(line)
-            if len(lines) % _LINES_PER_TURN == 0:
-                await asyncio.sleep(0)  # what has come is read without a wait
         capabilities: dict[str, str] = {}
         if lines:
             lines[0], _, text = lines[0].partition(b"\0")

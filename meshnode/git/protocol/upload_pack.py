@@ -42,7 +42,7 @@ from meshnode.git.protocol.fetch_request import (
     read_request,
 )
 from meshnode.git.protocol.fork_boundary import ForkBoundary
-from meshnode.git.protocol.ls_refs import format_answer, parse_arguments
+from meshnode.git.protocol.ls_refs import Arguments, format_answer
 from meshnode.git.protocol.rendered import RenderedCache
 from meshnode.git.protocol.shared_answers import SharedAnswers, packs_bytes
 from meshnode.ports import RefsSnapshot
@@ -139,15 +139,15 @@ class UploadPackProtocol:
                 yield chunk
 
     async def _list_references(self, snapshot: RefsSnapshot, reader: PacketReader, *, has_arguments: bool) -> bytes:
-        arguments: list[bytes] = []
+        arguments = Arguments()
         while has_arguments and (packet := await reader.read()) is not Marker.FLUSH:
             if not isinstance(packet, bytes):
                 raise InvalidRequest("expected flush after ls-refs arguments")
-            arguments.append(packet)
-        wanted = parse_arguments(arguments)
+            arguments.add(packet)
+        wanted = await in_background(len(arguments), arguments.wanted)
         known = self._rendered.find(snapshot, wanted)
         if known is None:
-            known = await in_background(len(snapshot.names), format_answer, snapshot, wanted)
+            known = await in_background(len(snapshot.names) + len(wanted.prefixes), format_answer, snapshot, wanted)
             self._rendered.keep(snapshot, wanted, known)
         return known
 

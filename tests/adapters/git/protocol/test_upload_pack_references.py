@@ -199,10 +199,15 @@ async def test_answers_of_one_snapshot_are_kept_and_of_the_next_are_not(reposito
 
 
 def test_too_many_prefixes_mean_everything() -> None:
-    few = ls_refs.parse_arguments([b"ref-prefix b\n", b"ref-prefix a\n", b"ref-prefix a\n"])
-    assert few.prefixes == (b"a", b"b")
-    many = ls_refs.parse_arguments([b"ref-prefix %d" % number for number in range(ls_refs.PREFIXES_MAX)])
-    assert many.prefixes == ()
+    arguments = ls_refs.Arguments()
+    for packet in (b"ref-prefix b\n", b"ref-prefix a\n", b"ref-prefix a\n"):
+        arguments.add(packet)
+    assert arguments.wanted().prefixes == (b"a", b"b")
+    for number in range(2 * ls_refs.PREFIXES_MAX):
+        arguments.add(b"ref-prefix %d" % number)
+        arguments.add(b"peel")
+    assert arguments.wanted() == ls_refs.LsRefs(has_peeled=True)
+    assert len(arguments) == ls_refs.PREFIXES_MAX + 1
 
 
 def test_symbolic_references_in_a_loop_lead_nowhere() -> None:
