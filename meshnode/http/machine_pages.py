@@ -19,6 +19,7 @@ from meshnode.http.reply import NO_CACHE, SERVER
 from meshnode.http.target import HEALTH, METRICS, READY, RESTING
 from meshnode.ports import Activity
 from meshnode.telemetry.metrics import CONTENT_TYPE, Metrics
+from meshnode.telemetry.scrapes import Scrapes
 
 METHODS: Final = frozenset({"GET", "HEAD"})
 """Load balancers ask with either."""
@@ -35,10 +36,11 @@ class MachinePages:
     def __init__(self, activity: Activity, metrics: Metrics, admission: PackAdmission, *, own: NodeId) -> None:
         self._activity = activity
         self._metrics = metrics
+        self._scrapes = Scrapes(metrics)
         self._admission = admission
         self._own = own
 
-    def answer(self, path: str, *, is_stopping: bool) -> web.Response | None:
+    async def answer(self, path: str, *, is_stopping: bool) -> web.Response | None:
         """The page at `path`, None where there is none."""
         if path == HEALTH:
             return self._page(200, b"ok\n")
@@ -48,7 +50,7 @@ class MachinePages:
             return self._page(503 if reasons else 200, "".join(f"{line}\n" for line in lines).encode())
         if path == METRICS:
             self._metrics.set_queue_length(PACK_QUEUE, self._admission.waiting)
-            return self._page(200, self._metrics.render(), content_type=CONTENT_TYPE)
+            return self._page(200, await self._scrapes.page(), content_type=CONTENT_TYPE)
         return None
 
     def _reasons(self, *, is_stopping: bool) -> list[str]:

@@ -195,7 +195,7 @@ class HttpServer:
         path = request.raw_path.partition("?")[0]
         self._was_ready = self._was_ready or self._activity.is_ready()
         if request.method in METHODS:
-            page = self._pages.answer(path, is_stopping=self._is_stopping)
+            page = await self._pages.answer(path, is_stopping=self._is_stopping)
             if page is not None:
                 return page
         try:

@@ -342,10 +342,13 @@ class Metrics:
         """Have figures set that are only looked up when somebody asks for them."""
         self._updates.append(update)
 
-    def render(self) -> bytes:
-        """Everything in Prometheus's text format; serve it as `CONTENT_TYPE`."""
+    def look_up(self) -> None:
+        """Set those figures, on the event loop."""
         for update in self._updates:
             update()
+
+    def render(self) -> bytes:
+        """Everything in Prometheus's text format, in any thread; serve it as `CONTENT_TYPE`."""
         return generate_latest(self.registry)
 
     @staticmethod

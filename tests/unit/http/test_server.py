@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 import logging
+import threading
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.config import LimitSettings, ListenSettings
 from meshnode.http.bounds import HttpBounds
 from meshnode.http.server import HttpServer
+from meshnode.telemetry.metrics import Metrics
 from tests.unit.http.fakes import (
     FETCH,
     LAST_CHUNK,
@@ -50,6 +52,12 @@ async def test_machines_find_health_readiness_and_metrics() -> None:
             assert (await connection.head())[0] == 200
     assert 'meshnode_queue_length{queue="http_packs"} 0.0' in page.text
     assert page.headers["content-type"].startswith("text/plain; version=")
+
+
+async def test_metrics_are_written_beside_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Metrics, "render", lambda _: threading.current_thread().name.encode())
+    async with serving(FakeTransport()) as server:
+        assert (await ask(server, get("/metrics"))).text.startswith("metrics")
 
 
 async def test_a_node_that_starts_asks_nobody_for_a_token_and_serves_no_replica() -> None:

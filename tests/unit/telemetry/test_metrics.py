@@ -127,6 +127,7 @@ def test_what_is_looked_up_is_set_when_somebody_asks(metrics: Metrics) -> None:
     metrics.before_render(lambda: metrics.health.set_certificate_end(1_800_000_000))
     metrics.health.set_ready(is_ready=True)
     metrics.health.set_catalog_silence(2.5)
+    metrics.look_up()
     text = metrics.render().decode()
     for line in (
         'meshnode_repositories{state="well"} 3.0',
