@@ -118,16 +118,31 @@ def put_back(layout: Layout, key: ReplicaKey, copy: AsideCopy) -> None:
         _take_packs(target / "objects" / "pack", source / "objects" / "pack")
         durable.rename(target, layout.place_in_trash(target))
     durable.unlink(source / "mesh" / _REASON, is_missing_fine=True)
-    layout.borrowers.note(key.repository, lenders_of(source))
+    _lead_from_its_place(layout, key, source)
     install(source, target)
     sync_directory(source.parent)
     if _has_readers(layout, key, source):
         stand_in = durable.make_unique_directory(layout.incoming, f"{key.repository}.")
-        write_skeleton(stand_in, object_format_of(target), f"{target / 'objects'}\n")
+        write_skeleton(
+            stand_in, object_format_of(target), f"{os.path.relpath(target / 'objects', source / 'objects')}\n"
+        )
         sync_tree(stand_in)
         durable.rename(stand_in, source)
         sync_directory(source.parent)
     empty_trash(layout)
+
+
+def _lead_from_its_place(layout: Layout, key: ReplicaKey, copy: Path) -> None:
+    """Have a copy that is about to be put back find its lenders from there, wherever the data directory was or will be.
+
+    In `damaged/` it has absolute paths, since that lies at another depth.
+    """
+    if lenders := lenders_of(copy):
+        layout.borrowers.note(key.repository, lenders)
+        partition = layout.repository(key).parent
+        places = [(layout.damaged if _key_of_copy(Path(name)) else partition) / name for name in lenders]
+        lines = "".join(os.path.relpath(place / "objects", layout.objects(key)) + "\n" for place in places)
+        write_durable(copy / "objects" / "info" / "alternates", os.fsencode(lines))
 
 
 def _take_packs(source: Path, target: Path) -> None:

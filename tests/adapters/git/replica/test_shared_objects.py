@@ -81,6 +81,30 @@ async def test_a_fork_that_was_put_back_keeps_its_parent_under_another_spelling(
     assert await stores.reader.fsck(FORK) == []
 
 
+@pytest.mark.parametrize("aside", [[FORK], [KEY], [KEY, FORK]], ids=["fork", "parent", "both"])
+@pytest.mark.parametrize("is_put_back_first", [True, False])
+async def test_forks_find_their_objects_in_a_data_directory_that_has_moved(
+    source: Source, places: Path, aside: list[ReplicaKey], is_put_back_first: bool
+) -> None:
+    async def put_back(stores: Stores) -> None:
+        for key in aside:
+            await stores.store.put_back(key, (await stores.store.list_aside(key))[0])
+
+    disk = GitTestDisk(places / "deep/data", source, GitCommands())
+    stores = disk.open()
+    parent = await with_a_commit(disk, stores)
+    await forked(stores, parent)
+    for key in aside:
+        await stores.store.set_aside(key, "testing")
+    if is_put_back_first:
+        await put_back(stores)
+    stores = GitTestDisk((places / "deep/data").rename(places / "moved"), source, GitCommands()).open()
+    if not is_put_back_first:
+        await put_back(stores)
+    assert await stores.packs.missing(FORK, [disk.objects.third]) == []
+    assert await stores.reader.fsck(FORK) == []
+
+
 def key_of(number: int) -> ReplicaKey:
     return ReplicaKey(KEY.home, RepositoryId(f"{number:032x}"))
 
