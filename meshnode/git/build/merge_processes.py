@@ -25,7 +25,7 @@ from meshnode.base.ids import ObjectId, empty_tree
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import OperationSettings
 from meshnode.core.round import ReplicaKey
-from meshnode.git.build.merges import MERGE_TREE, parse_merge
+from meshnode.git.build.merges import MERGE_TREE, read_merge
 from meshnode.git.build.workshop import CONFIG, STEP_MS, failure_in
 from meshnode.git.disk.files import on_disk, remove_tree
 from meshnode.git.process.failure import has_unread
@@ -176,7 +176,7 @@ class MergeProcesses:
             returncode = 0 if _is_complete(answer) else await process.wait()
             if returncode or not answer or has_unread(process.stderr_tail):
                 raise failure_in("merge", returncode, process.stderr_tail, self._replicas.layout.repository(merger.key))
-            merged = parse_merge(answer.partition(b"\0")[2].removesuffix(b"\0"))
+            merged = await read_merge(answer.partition(b"\0")[2].removesuffix(b"\0"))
             is_kept = not merger.is_ending and merger.merges < MERGES_MAX and process.returncode is None
             return merged
         finally:

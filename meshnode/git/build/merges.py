@@ -18,6 +18,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
@@ -124,7 +125,7 @@ class GitMerges:
 
     async def _merge_by_git(self, ours: ObjectId, theirs: ObjectId) -> MergedTree:
         done = await self.workshop.git([*MERGE_TREE, ours, theirs], what="merge", expected=_MERGED)
-        return parse_merge(done.stdout)
+        return await read_merge(done.stdout)
 
     async def _kept(self, merge: WorkerMerge) -> MergedTree:
         """A worker's merge, with its objects in the workshop."""
@@ -189,6 +190,11 @@ class GitMerges:
 def is_other_conflict(note: MergeNote) -> bool:
     """Whether a note tells of a conflict that no choice of text can settle."""
     return note.kind.startswith("CONFLICT") and note.kind not in _SETTLED
+
+
+async def read_merge(output: bytes) -> MergedTree:
+    """`parse_merge`, off the event loop where conflicts are many."""
+    return await in_background(output.count(b"\0"), parse_merge, output)
 
 
 def parse_merge(output: bytes) -> MergedTree:

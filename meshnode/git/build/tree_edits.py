@@ -25,7 +25,9 @@ DEPTH_MAX: Final = 256
 LEVELS_MAX: Final = 1_024
 """Half of what git walks at most by default (core.maxTreeDepth)."""
 INLINE_ENTRIES_MAX: Final = 4_000
-"""Directories with fewer entries are edited on the event loop: about 1 us an entry."""
+"""Entries of directories that are edited in one turn of the event loop, about 1 us each; a larger one takes a thread."""
+_STEP_ENTRIES: Final = 8
+"""What an action or a directory costs beside its entries."""
 TREE_ENTRY_BYTES: Final = 36
 _TREE: Final = b"40000"
 _ROW: Final = {size: re.compile(rb"0*([1-7][0-7]* ([^\0]*)\0.{%d})|.+" % size, re.DOTALL) for size in (20, 32)}
@@ -73,6 +75,7 @@ class TreeEdits:
         self._read_tree = read_tree
         self._hash_bytes = hash_bytes
         self._root = _Directory()
+        self._entries_in_turn = 0
         self.edited: Final[set[ObjectId]] = set()
         """Contents that have taken the place of others."""
 
@@ -83,6 +86,7 @@ class TreeEdits:
     async def do(self, action: TreeAction) -> None:
         """Do one action. Raises InvalidRequest, NotFound, RefConflict; then the edits are of no use any more."""
         path = checked_path(action.path)
+        await self._spend(0)
         match action.kind:
             case ActionKind.CREATE | ActionKind.UPDATE | ActionKind.PUT:
                 await self._put(action, path)
@@ -105,7 +109,7 @@ class TreeEdits:
                 raise InvalidRequest("the tree is too deep", depth_max=LEVELS_MAX)
             levels.append(below)
         for level in reversed(levels):
-            contents = [await _in_background(_format_tree, one, size=len(one.rows) + len(one.entries)) for one in level]
+            contents = [await self._work(_format_tree, one, size=len(one.rows) + len(one.entries)) for one in level]
             kept = [at for at, content in enumerate(contents) if content or level[at] is self._root]
             oids = await write_trees([contents[at] for at in kept])
             for at, oid in zip(kept, oids, strict=True):
@@ -200,7 +204,21 @@ class TreeEdits:
 
     async def _load(self, oid: ObjectId) -> _Directory:
         data = await self._read_tree(oid)
-        return _Directory(await _in_background(parse_tree, data, self._hash_bytes, size=len(data) // TREE_ENTRY_BYTES))
+        return _Directory(await self._work(parse_tree, data, self._hash_bytes, size=len(data) // TREE_ENTRY_BYTES))
+
+    async def _work(self, work: Callable[..., T], *args: object, size: int) -> T:
+        """Do `work` on `size` entries, in a thread where they would keep the loop for milliseconds."""
+        if size >= INLINE_ENTRIES_MAX:
+            return await asyncio.to_thread(work, *args)
+        await self._spend(size)
+        return work(*args)
+
+    async def _spend(self, entries: int) -> None:
+        """Let others go first now and then: many small directories keep the loop as a large one does."""
+        self._entries_in_turn += entries + _STEP_ENTRIES
+        if self._entries_in_turn > INLINE_ENTRIES_MAX:
+            self._entries_in_turn = entries
+            await asyncio.sleep(0)
 
 
 def checked_path(path: bytes) -> list[bytes]:
@@ -255,10 +273,3 @@ def _is_empty(entry: _Entry) -> bool:
             return False
         waiting.extend(one.directory.entries.values())
     return True
-
-
-async def _in_background(work: Callable[..., T], *args: object, size: int) -> T:
-    """Do `work` in a thread where `size` entries would keep the loop for milliseconds."""
-    if size < INLINE_ENTRIES_MAX:
-        return work(*args)
-    return await asyncio.to_thread(work, *args)

@@ -26,6 +26,7 @@ from collections.abc import AsyncGenerator, Callable, Collection, Mapping
 from contextlib import aclosing
 from typing import Final
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, DeadlineExceeded
 from meshnode.base.ids import ObjectId
 from meshnode.base.lru import LruCache
@@ -99,8 +100,7 @@ class GitLastCommits:
         try:
             async with aclosing(self._changes(key, list(search.waiting), directory, time_ms)) as changes:
                 async for oid, parents, paths in changes:
-                    changed = {path[len(prefix) :].partition(b"/")[0] for path in paths if path.startswith(prefix)}
-                    search.note(oid, parents, changed)
+                    search.note(oid, parents, await in_background(len(paths), _entries_above, paths, prefix))
                     while (merge := search.settle()) is not None:
                         await self._settle_merge(key, prefix, search, *merge)
                     if not search.unresolved:
@@ -162,6 +162,11 @@ class GitLastCommits:
                 is_head = not record
         if oid:
             yield oid, parents, paths
+
+
+def _entries_above(paths: list[bytes], prefix: bytes) -> set[bytes]:
+    """Entries of the directory `prefix` that paths lead through."""
+    return {path[len(prefix) :].partition(b"/")[0] for path in paths if path.startswith(prefix)}
 
 
 class _Search:

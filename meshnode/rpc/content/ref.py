@@ -122,7 +122,8 @@ class RefServicer:
         )
 
     async def _update_refs(self, request: ref_pb2.UpdateRefsRequest, call: Call) -> Answer:
-        result = await self._write(request.repository, changes_of(request.updates), request.request_key, call)
+        changes = await in_background(len(request.updates), changes_of, request.updates)
+        result = await self._write(request.repository, changes, request.request_key, call)
         return ref_pb2.UpdateRefsResponse(
             position=position_message(result.generation, self._own, result.record.repository), round_id=result.round_id
         )

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
 from meshnode.base.ids import ObjectId
-from meshnode.git.build.tree_edits import DEPTH_MAX, TreeEdits, checked_path, parse_tree
+from meshnode.git.build.tree_edits import DEPTH_MAX, INLINE_ENTRIES_MAX, TreeEdits, checked_path, parse_tree
 from meshnode.git.replica.object_checks import is_plain_tree, split_tree
 from meshnode.ports import ActionKind, FileMode, TreeAction
 
@@ -56,6 +56,25 @@ async def edited(trees: Trees, base: ObjectId | None, actions: Sequence[TreeActi
     for action in actions:
         await edits.do(action)
     return await edits.write(trees.write)
+
+
+async def test_many_small_directories_are_edited_in_turns_of_the_loop() -> None:
+    trees, turns = Trees(), 0
+
+    async def count() -> None:
+        nonlocal turns
+        while True:
+            turns += 1
+            await asyncio.sleep(0)
+
+    puts = [TreeAction(kind=ActionKind.PUT, path=b"%d/%d" % divmod(n, 400), blob=BLOBS[0]) for n in range(20_000)]
+    counting = asyncio.create_task(count())
+    base = await edited(trees, None, puts)
+    assert turns >= len(puts) // 1_000
+    turns = 0
+    await edited(trees, base, puts[::400])
+    assert turns >= len(puts) // INLINE_ENTRIES_MAX, "each entry is read and written"
+    counting.cancel()
 
 
 def actions() -> st.SearchStrategy[list[TreeAction]]:
