@@ -128,7 +128,7 @@ class OperationSettings:
     bytes_max: int = 4 << 30
     """All files of one operation together; no more than a push may bring."""
     actions_max: int = 10_000
-    """Most files one operation may change."""
+    """Most files one operation may change. The directories on the way to them may have two million entries."""
     commits_max: int = 1_000
     """Most commits one operation may make: patches of a mailbox, commits of a rebase."""
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from meshnode.base.errors import TooLarge
+from meshnode.base.errors import InvalidRequest, TooLarge
 from meshnode.client import MeshClient, load_private_key, read_cluster_file
 from meshnode.v1 import commit_pb2, diff_pb2, operation_pb2, repository_pb2
 from tests.chaos.packs import make_billion_paths, make_commit, make_file, make_pack, make_tree
@@ -53,6 +53,15 @@ def calls(mesh: MeshClient) -> list:
     ]
 
 
+def creating(path: str) -> list[operation_pb2.ApplyPatchesRequest]:
+    mail = "From: A <a@b>\nDate: Sun, 13 Sep 2020 12:26:40 +0000\nSubject: x\n\n---\n"
+    mail += f"diff --git a/{path} b/{path}\nnew file mode 100644\n--- /dev/null\n+++ b/{path}\n@@ -0,0 +1 @@\n+new\n"
+    return [
+        operation_pb2.ApplyPatchesRequest(header={**HERE, "branch": "refs/heads/main", "committer": ADA}),
+        operation_pb2.ApplyPatchesRequest(content=mail.encode()),
+    ]
+
+
 async def ended(answer) -> object:
     return [message async for message in answer] if isinstance(answer, AsyncIterator) else await answer
 
@@ -69,4 +78,8 @@ async def test_what_would_hold_a_billion_paths_is_refused_and_the_rest_is_answer
                     await ended(call(request, timeout_ms=10_000))
             narrow = diff_pb2.DiffRequest(comparison=LAST, options={"paths": [b"new"]}, **HERE)
             assert "+plain" in str(await ended(mesh.diff.diff(narrow)))
-        assert cluster.generation(NAME) == 1
+            with pytest.raises(InvalidRequest, match="does not apply"):
+                await mesh.operation.apply_patches(creating("wide"), timeout_ms=10_000)
+            assert cluster.generation(NAME) == 1
+            await mesh.operation.apply_patches(creating("wide/one more"), timeout_ms=10_000)
+        assert cluster.generation(NAME) == 2

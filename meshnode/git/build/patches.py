@@ -3,21 +3,27 @@ r"""Mailboxes of patches, applied to an index of their own as `git am --3way` do
     mailbox -> mailsplit -> each: mailinfo (who, subject, text, patch) -> apply --cached -> tree
                                                                        \-> apply --cached --3way -> tree, or conflicts
 
+The index holds only the files around the paths that a patch names, so a patch costs the same in a tree of any size.
+
 Source: git-mailsplit(1), git-mailinfo(1), git-apply(1), git's builtin/am.c.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from meshnode.base.background import both, in_background
 from meshnode.base.errors import InvalidRequest, Overloaded
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.git.build.tree_edits import File
 from meshnode.git.build.workshop import GitWorkshop
 from meshnode.git.disk.files import disk_errors, on_disk
+from meshnode.git.process.command import Completed
 from meshnode.ports import ConflictStage, MergeConflict, MergedTree, MergeNote, Patch
 
 MAILBOX_BYTES_MAX: Final = 256 << 20
@@ -61,30 +67,22 @@ class GitPatches:
 
     async def apply(self, tree: ObjectId, patch: Patch) -> MergedTree:
         """Apply a patch to a tree, merging where it does not fit as it is. Raises InvalidRequest."""
-        index = {"GIT_INDEX_FILE": str(await self.workshop.directory() / "index")}
-        await self.workshop.git(["read-tree", tree], what="read a tree", environment=index)
-        plain = await self.workshop.git(
-            ["apply", "--cached", "--whitespace=nowarn", patch.path],
-            what="apply the patch",
-            environment=index,
-            expected=_APPLIED,
-        )
-        if plain.returncode == 0:
-            return MergedTree(tree=await self._write_tree(index))
-        merged = await self.workshop.git(
-            ["apply", "--cached", "--3way", "--whitespace=nowarn", patch.path],
-            what="apply the patch",
-            environment=index,
-            expected=_APPLIED,
-        )
-        if merged.returncode == 0:
-            return MergedTree(tree=await self._write_tree(index))
-        conflicts = await self._conflicts(index)
-        words = (plain.stderr or merged.stderr).decode(errors="replace").strip()
+        edits, paths = await self.workshop.begin_edits(tree), await self._paths(patch)
+        before = await edits.files_around(paths)
+        index = await self._index_of(before)
+        plain = done = await self._apply(patch, index)
+        if plain.returncode != 0:
+            done = await self._apply(patch, index, "--3way")
+        listed = await self.workshop.git(["ls-files", "--stage", "-z"], what="list files", environment=index)
+        after, conflicts = await in_background(len(paths) + len(before), _parse_index, listed.stdout)
+        if done.returncode == 0:
+            await edits.replace(await in_background(len(paths), _changes, paths, before, after))
+            return MergedTree(tree=await self.workshop.write_edits(edits))
+        words = (plain.stderr or done.stderr).decode(errors="replace").strip()
         if not conflicts:
             raise InvalidRequest("the patch does not apply", patch=patch.number, complaint=words[-300:])
         note = MergeNote(kind="CONFLICT (patch)", paths=tuple(one.path for one in conflicts), text=words[-4_000:])
-        return MergedTree(tree=tree, conflicts=tuple(conflicts), notes=(note,))
+        return MergedTree(tree=tree, conflicts=conflicts, notes=(note,))
 
     # ------------------------------------------------------------ inside
 
@@ -128,15 +126,57 @@ class GitPatches:
         done = await self.workshop.git(["stripspace"], what="clean a message", stdin=message)
         return done.stdout
 
-    async def _write_tree(self, index: dict[str, str]) -> ObjectId:
-        done = await self.workshop.git(["write-tree"], what="write a tree", environment=index)
-        return ObjectId(done.stdout.decode().strip())
+    async def _paths(self, patch: Patch) -> set[bytes]:
+        """What a patch names; nothing where git cannot read it. Of a rename or a copy git tells only where it ends."""
+        count = partial(self.workshop.git, what="read the patch", expected=_APPLIED)
+        arguments = ["apply", "--numstat", "-z", "--whitespace=nowarn", patch.path]
+        forth, back = await both(count(arguments), count([*arguments, "--reverse"]))
+        lines = (forth.stdout + back.stdout).split(b"\0")[:-1]
+        return await in_background(len(lines), lambda: {line.split(b"\t", 2)[-1] for line in lines})
 
-    async def _conflicts(self, index: dict[str, str]) -> Sequence[MergeConflict]:
-        done = await self.workshop.git(["ls-files", "--unmerged", "-z"], what="list conflicts", environment=index)
-        stages: dict[bytes, list[ConflictStage]] = {}
-        for line in done.stdout.split(b"\0")[:-1]:
-            facts, _, path = line.partition(b"\t")
-            mode, oid, number = facts.decode("ascii").split(" ")
+    async def _index_of(self, files: Mapping[bytes, File]) -> dict[str, str]:
+        """Make the workshop's index hold these files alone; what has git use it."""
+        path = await self.workshop.directory() / "index"
+        await on_disk(lambda: path.unlink(missing_ok=True))
+        index = {"GIT_INDEX_FILE": str(path)}
+        if files:
+            lines = await in_background(len(files), _format_index, files)
+            await self.workshop.git(
+                ["update-index", "-z", "--index-info"], what="read a tree", stdin=lines, environment=index
+            )
+        return index
+
+    async def _apply(self, patch: Patch, index: Mapping[str, str], *options: str) -> Completed:
+        return await self.workshop.git(
+            ["apply", "--cached", *options, "--whitespace=nowarn", patch.path],
+            what="apply the patch",
+            environment=index,
+            expected=_APPLIED,
+        )
+
+
+def _changes(
+    paths: set[bytes], before: Mapping[bytes, File], after: Mapping[bytes, File]
+) -> list[tuple[bytes, File | None]]:
+    """What has become of paths, those that go first: others may take their places."""
+    changes = [(path, after.get(path)) for path in paths if after.get(path) != before.get(path)]
+    return sorted(changes, key=lambda change: change[1] is not None)
+
+
+def _format_index(files: Mapping[bytes, File]) -> bytes:
+    """In git's order, in which it adds each at the end."""
+    return b"".join(b"%b %b\t%b\0" % (mode, oid.encode(), path) for path, (mode, oid) in sorted(files.items()))
+
+
+def _parse_index(output: bytes) -> tuple[dict[bytes, File], tuple[MergeConflict, ...]]:
+    """Files and conflicts, as `ls-files --stage -z` tells them."""
+    files: dict[bytes, File] = {}
+    stages: dict[bytes, list[ConflictStage]] = {}
+    for line in output.split(b"\0")[:-1]:
+        facts, _, path = line.partition(b"\t")
+        mode, oid, number = facts.decode("ascii").split(" ")
+        if number == "0":
+            files[path] = (mode.encode(), ObjectId(oid))
+        else:
             stages.setdefault(path, []).append(ConflictStage(number=int(number), mode=mode, oid=ObjectId(oid)))
-        return [MergeConflict(path=path, stages=tuple(found)) for path, found in stages.items()]
+    return files, tuple(MergeConflict(path=path, stages=tuple(found)) for path, found in stages.items())

@@ -1,6 +1,7 @@
 """Changes of trees without a working tree or an index: only the directories on the way to a change are read.
 
     TreeEdits(base) -> do(action), ... -> write(): new trees from the bottom up
+                    -> files_around(paths) -> git changes them -> replace(files) -> write()
 
 Source: git's tree.c (`base_name_compare`), gitrepository-layout(5) "objects", git's verify_path.
 """
@@ -9,11 +10,12 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Set as AbstractSet
 from dataclasses import field
 from typing import Final, TypeVar
 
-from meshnode.base.errors import Corrupt, InvalidRequest, NotFound, RefConflict
+from meshnode.base.errors import Corrupt, InvalidRequest, NotFound, RefConflict, TooLarge
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.ports import ActionKind, FileMode, TreeAction
@@ -24,11 +26,16 @@ DEPTH_MAX: Final = 256
 """Directories above a file; git walks trees recursively."""
 LEVELS_MAX: Final = 1_024
 """Half of what git walks at most by default (core.maxTreeDepth)."""
+ENTRIES_MAX: Final = 2_000_000
+"""Of all directories that one change goes through, some 200 bytes each; a directory itself counts as `_STEP_ENTRIES`. One small tree
+can be there under any number of names."""
 INLINE_ENTRIES_MAX: Final = 4_000
 """Entries of directories that are edited in one turn of the event loop, about 1 us each; a larger one takes a thread."""
 _STEP_ENTRIES: Final = 8
 """What an action or a directory costs beside its entries."""
 TREE_ENTRY_BYTES: Final = 36
+_LONG_ENTRY_BYTES: Final = 100
+"""Entries with longer names count by their bytes."""
 _TREE: Final = b"40000"
 _ROW: Final = {size: re.compile(rb"0*([1-7][0-7]* ([^\0]*)\0.{%d})|.+" % size, re.DOTALL) for size in (20, 32)}
 """What is no entry takes all the rest with it."""
@@ -37,6 +44,8 @@ _MODES: Final = {FileMode.REGULAR: b"100644", FileMode.EXECUTABLE: b"100755", Fi
 
 T = TypeVar("T")
 
+File = tuple[bytes, ObjectId]
+"""Mode and id of what is no directory."""
 ReadTree = Callable[[ObjectId], Awaitable[bytes]]
 WriteTrees = Callable[[Sequence[bytes]], Awaitable[Sequence[ObjectId]]]
 
@@ -76,6 +85,7 @@ class TreeEdits:
         self._hash_bytes = hash_bytes
         self._root = _Directory()
         self._entries_in_turn = 0
+        self._entries_held = 0
         self.edited: Final[set[ObjectId]] = set()
         """Contents that have taken the place of others."""
 
@@ -84,7 +94,7 @@ class TreeEdits:
         self._root = await self._load(base)
 
     async def do(self, action: TreeAction) -> None:
-        """Do one action. Raises InvalidRequest, NotFound, RefConflict; then the edits are of no use any more."""
+        """Do one action. Raises InvalidRequest, NotFound, RefConflict, TooLarge; then the edits are of no use any more."""
         path = checked_path(action.path)
         await self._spend(0)
         match action.kind:
@@ -96,6 +106,60 @@ class TreeEdits:
                 await self._delete(action, path)
             case ActionKind.CHMOD:
                 await self._chmod(action, path)
+
+    async def files_around(self, paths: AbstractSet[bytes]) -> dict[bytes, File]:
+        """What has a say in a change of `paths`: files at them or in their way, and of a directory among them one file that stays.
+
+        Raises TooLarge.
+        """
+        found: dict[bytes, File] = {}
+        for path in paths:
+            await self._spend(0)
+            directory, prefix = self._root, b""
+            for name in path.split(b"/"):
+                if (entry := directory.find(name)) is None:
+                    break
+                if entry.mode != _TREE:
+                    found[prefix + name] = (entry.mode, entry.oid)
+                    break
+                directory, prefix = await self._opened(entry), prefix + name + b"/"
+            else:
+                found |= await self._one_below(directory, prefix, but=paths)
+        return found
+
+    async def _one_below(self, directory: _Directory, prefix: bytes, *, but: AbstractSet[bytes]) -> dict[bytes, File]:
+        """One file below a directory that is not among `but`, where there is one."""
+        waiting = [(prefix, directory, [*directory.rows, *directory.entries])]
+        while waiting:
+            await self._spend(0)
+            prefix, directory, names = waiting[-1]
+            if not names or (entry := directory.find(name := names.pop())) is None:
+                waiting.pop()
+            elif entry.mode == _TREE:
+                below = await self._opened(entry)
+                waiting.append((prefix + name + b"/", below, [*below.rows, *below.entries]))
+                if len(waiting) > LEVELS_MAX:
+                    raise InvalidRequest("the tree is too deep", depth_max=LEVELS_MAX)
+            elif prefix + name not in but:
+                return {prefix + name: (entry.mode, entry.oid)}
+        return {}
+
+    async def replace(self, files: Iterable[tuple[bytes, File | None]]) -> None:
+        """Put files at paths that git has judged, in order; None: no file is there any more. Raises RefConflict, TooLarge."""
+        for path, file in files:
+            await self._spend(0)
+            segments = path.split(b"/")
+            parent = await self._parent(segments, is_made=file is not None)
+            if parent is None:
+                continue
+            old = parent.find(segments[-1])
+            if file is None:
+                if old is not None and old.mode != _TREE:
+                    del parent.entries[segments[-1]]
+            elif old is not None and old.mode == _TREE and not _is_empty(old):
+                raise RefConflict("the path exists already", path=shown(path))
+            else:
+                parent.entries[segments[-1]] = _Entry(*file)
 
     async def write(self, write_trees: WriteTrees) -> ObjectId:
         """Write what was changed, deepest directories first; directories without files go. The root's id.
@@ -189,13 +253,18 @@ class TreeEdits:
             if entry is None:
                 if not is_made:
                     return None
-                entry = directory.entries[name] = _Entry(_TREE, ObjectId(""), _Directory())
+                entry = directory.entries[name] = await self._new_directory()
             elif entry.mode != _TREE:
                 if not is_made:
                     return None
                 raise RefConflict("a file is where a directory is needed", path=shown(b"/".join(path[:at])))
             directory = await self._opened(entry)
         return directory
+
+    async def _new_directory(self) -> _Entry:
+        self._hold(0)
+        await self._spend(0)
+        return _Entry(_TREE, ObjectId(""), _Directory())
 
     async def _opened(self, entry: _Entry) -> _Directory:
         if entry.directory is None:
@@ -204,7 +273,17 @@ class TreeEdits:
 
     async def _load(self, oid: ObjectId) -> _Directory:
         data = await self._read_tree(oid)
-        return _Directory(await self._work(parse_tree, data, self._hash_bytes, size=len(data) // TREE_ENTRY_BYTES))
+        rows = await self._work(parse_tree, data, self._hash_bytes, size=len(data) // TREE_ENTRY_BYTES)
+        self._hold(max(len(rows), len(data) // _LONG_ENTRY_BYTES))
+        return _Directory(rows)
+
+    def _hold(self, entries: int) -> None:
+        """Count one more directory in memory. Raises TooLarge."""
+        self._entries_held += entries + _STEP_ENTRIES
+        if self._entries_held > ENTRIES_MAX:
+            raise TooLarge(
+                "the change goes through too many directories and files; make it in parts", entries_max=ENTRIES_MAX
+            )
 
     async def _work(self, work: Callable[..., T], *args: object, size: int) -> T:
         """Do `work` on `size` entries, in a thread where they would keep the loop for milliseconds."""

@@ -199,11 +199,20 @@ class GitWorkshop:
 
     async def edit_tree(self, base: ObjectId | None, actions: Sequence[TreeAction]) -> ObjectId:
         """Write the tree that `actions` make of `base`. Raises InvalidRequest, NotFound, RefConflict."""
+        edits = await self.begin_edits(base)
+        for action in actions:
+            await edits.do(action)
+        return await self.write_edits(edits)
+
+    async def begin_edits(self, base: ObjectId | None) -> TreeEdits:
+        """A tree to be changed, for `write_edits`."""
         edits = TreeEdits(self._read_tree, HASH_BYTES[self.object_format])
         if base is not None:
             await edits.start(base)
-        for action in actions:
-            await edits.do(action)
+        return edits
+
+    async def write_edits(self, edits: TreeEdits) -> ObjectId:
+        """Write a changed tree. Raises InvalidRequest."""
         if self.held is not None:
             self.held.edited.update(edits.edited)
         return await edits.write(self._write_trees)

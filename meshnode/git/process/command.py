@@ -48,7 +48,7 @@ _CONFIG: Final = (
     "attr.tree=",  # git 2.43 to 2.45 look at every commit with the attributes that HEAD has just now
     *([f"pack.threads={_THREADS}"] if PROCESSORS < MACHINE else []),
 )
-_HOLDING_PATHS: Final = frozenset({"diff-tree", "range-diff", "blame", "log", "archive", "merge-tree", "read-tree"})
+_HOLDING_PATHS: Final = frozenset({"diff-tree", "range-diff", "blame", "log", "archive", "merge-tree"})
 """What has git keep all paths of a tree or a change in memory. Ten trees of ten entries each can name a billion."""
 _PICKING: Final = "--cherry-pick"
 """Has `rev-list` do so too."""

@@ -10,9 +10,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
+from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, TooLarge
 from meshnode.base.ids import ObjectId
-from meshnode.git.build.tree_edits import DEPTH_MAX, INLINE_ENTRIES_MAX, TreeEdits, checked_path, parse_tree
+from meshnode.git.build.tree_edits import (
+    DEPTH_MAX,
+    INLINE_ENTRIES_MAX,
+    TreeEdits,
+    checked_path,
+    parse_tree,
+)
 from meshnode.git.replica.object_checks import is_plain_tree, split_tree
 from meshnode.ports import ActionKind, FileMode, TreeAction
 
@@ -75,6 +81,24 @@ async def test_many_small_directories_are_edited_in_turns_of_the_loop() -> None:
     await edited(trees, base, puts[::400])
     assert turns >= len(puts) // INLINE_ENTRIES_MAX, "each entry is read and written"
     counting.cancel()
+
+
+async def test_more_new_directories_than_any_project_has_are_refused() -> None:
+    edits, file = TreeEdits(Trees().read, 20), (b"100644", BLOBS[0])
+    paths = [b"%d/" % number + b"d/" * 199 + b"file" for number in range(1_300)]
+    await edits.replace((path, file) for path in paths[:1_000])
+    with pytest.raises(TooLarge, match="too many directories"):
+        await edits.replace((path, file) for path in paths[1_000:])
+
+
+@pytest.mark.parametrize(("count", "name_bytes"), [(2_000, 4), (20, 100_000)])
+async def test_one_large_directory_under_many_names_is_not_read_for_each(count: int, name_bytes: int) -> None:
+    trees = Trees()
+    (wide,) = await trees.write([b"".join(b"100644 %0*d\0%b" % (name_bytes, n, bytes(20)) for n in range(count))])
+    (root,) = await trees.write([b"".join(b"40000 %04d\0%b" % (n, bytes.fromhex(wide)) for n in range(10_000))])
+    puts = [TreeAction(kind=ActionKind.PUT, path=b"%04d/new" % n, blob=BLOBS[0]) for n in range(10_000)]
+    with pytest.raises(TooLarge, match="too many directories"):
+        await edited(trees, root, puts)
 
 
 def actions() -> st.SearchStrategy[list[TreeAction]]:
