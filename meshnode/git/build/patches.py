@@ -5,7 +5,7 @@ r"""Mailboxes of patches, applied to an index of their own as `git am --3way` do
 
 The index holds only the files around the paths that a patch names, so a patch costs the same in a tree of any size.
 
-Source: git-mailsplit(1), git-mailinfo(1), git-apply(1), git's builtin/am.c.
+Source: git-mailsplit(1), git-mailinfo(1), git-apply(1), git's builtin/am.c and apply.c (`load_current`).
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from meshnode.base.background import both, in_background
 from meshnode.base.errors import InvalidRequest, Overloaded
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
-from meshnode.git.build.tree_edits import File
+from meshnode.git.build.tree_edits import DEPTH_MAX, File
 from meshnode.git.build.workshop import GitWorkshop
-from meshnode.git.disk.files import disk_errors, on_disk
+from meshnode.git.disk.files import disk_errors, on_disk, remove_tree
 from meshnode.git.process.command import Completed
 from meshnode.ports import ConflictStage, MergeConflict, MergedTree, MergeNote, Patch
 
@@ -71,7 +71,7 @@ class GitPatches:
         before = await edits.files_around(paths)
         index = await self._index_of(before)
         plain = done = await self._apply(patch, index)
-        if plain.returncode != 0:
+        if plain.returncode != 0 and all(path.count(b"/") < DEPTH_MAX for path in paths):  # or it could not be removed
             done = await self._apply(patch, index, "--3way")
         listed = await self.workshop.git(["ls-files", "--stage", "-z"], what="list files", environment=index)
         after, conflicts = await in_background(len(paths) + len(before), _parse_index, listed.stdout)
@@ -147,12 +147,21 @@ class GitPatches:
         return index
 
     async def _apply(self, patch: Patch, index: Mapping[str, str], *options: str) -> Completed:
+        """Run in an empty directory: in spite of `--cached`, git checks out a file there that both sides have added."""
+        empty = await self.workshop.directory() / "checkout"
+        await on_disk(_make_empty, empty)
         return await self.workshop.git(
             ["apply", "--cached", *options, "--whitespace=nowarn", patch.path],
             what="apply the patch",
             environment=index,
             expected=_APPLIED,
+            inside=empty,
         )
+
+
+def _make_empty(path: Path) -> None:
+    remove_tree(path)
+    path.mkdir()
 
 
 def _changes(

@@ -35,7 +35,7 @@ from meshnode.git.build.loose import read_loose, write_loose_blob, write_loose_o
 from meshnode.git.build.tree_edits import TreeEdits
 from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_errors, disk_full, on_disk, remove_tree
 from meshnode.git.disk.layout import alternates_of, write_skeleton
-from meshnode.git.process.command import Completed, GitCommands
+from meshnode.git.process.command import WORKING_DIRECTORY, Completed, GitCommands
 from meshnode.git.process.failure import failure_of, has_unread
 from meshnode.git.process.queries import PLAIN
 from meshnode.git.replica.applied_objects import read_applied
@@ -307,6 +307,7 @@ class GitWorkshop:
         expected: Collection[int] = _OK,
         config: Sequence[str] = (),
         only_reads: bool = False,
+        inside: Path = WORKING_DIRECTORY,
     ) -> Completed:
         """Run git in the workshop; exit codes in `expected` are answers. `what` completes "git could not ...".
 
@@ -323,6 +324,7 @@ class GitWorkshop:
             environment={**PLAIN, **environment},
             deadline_ms=STEP_MS,
             config=(*CONFIG, *config),
+            directory=inside,
         )
         stderr = done.stderr.decode(errors="replace")
         if done.returncode not in expected or has_unread(stderr):

@@ -11,7 +11,8 @@ it takes 1.8 ms, as the interpreter lock is handed back and forth, and the loop 
 does without (`tests/bench/spawn.py`).
 
 Git refuses to run where its working directory is gone, and the one that a node was started in is anybody's to delete. So
-every process runs in `/`, and every path that it is given is absolute.
+every process runs in `/`, and every path that it is given is absolute. One that takes users' paths for files of a working tree, as
+`apply --3way` does even in a bare repository, needs an empty directory of its own.
 
 Source: git(1) "ENVIRONMENT", git-config(1) "SCOPES", CPython Modules/_posixsubprocess.c.
 """
@@ -52,7 +53,7 @@ _HOLDING_PATHS: Final = frozenset({"diff-tree", "range-diff", "blame", "log", "a
 """What has git keep all paths of a tree or a change in memory. Ten trees of ten entries each can name a billion."""
 _PICKING: Final = "--cherry-pick"
 """Has `rev-list` do so too."""
-WORKING_DIRECTORY: Final = "/"
+WORKING_DIRECTORY: Final = Path("/")
 """Directory in which git runs: one that always stays."""
 _NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
 _EXHAUSTED: Final = {errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE}
@@ -135,6 +136,7 @@ class GitCommands:
         config: Sequence[str] = (),
         niceness: int = 0,
         is_question: bool = False,
+        directory: Path = WORKING_DIRECTORY,
     ) -> Completed:
         """Run `git <args>` to its end; a non-zero exit is an answer, not an error.
 
@@ -154,6 +156,7 @@ class GitCommands:
             deadline_ms=deadline_ms,
             has_stdin=bool(stdin),
             is_bulk=False,
+            directory=directory,
         )
         async with process:
             process.feed(stdin)
@@ -219,6 +222,7 @@ class GitCommands:
         on_stderr: OnStderr | None = None,
         crowd: ProcessCrowd | None = None,
         launcher: Sequence[str] = (),
+        directory: Path = WORKING_DIRECTORY,
     ) -> GitProcess:
         loop = asyncio.get_running_loop()
         expires_at = loop.time() + deadline_ms / 1000
@@ -227,7 +231,7 @@ class GitCommands:
         until_exit.callback(place.leave)
         try:
             process = GitProcess(
-                self._start([*launcher, self._git, *argv], environment, has_stdin=has_stdin),
+                self._start([*launcher, self._git, *argv], environment, directory, has_stdin=has_stdin),
                 name=argv[0],
                 deadline_ms=max(int((expires_at - loop.time()) * 1000), 1),
                 on_exit=until_exit.close,
@@ -252,7 +256,7 @@ class GitCommands:
         return process
 
     def _start(
-        self, argv: Sequence[str], environment: Mapping[str, str], *, has_stdin: bool
+        self, argv: Sequence[str], environment: Mapping[str, str], directory: Path, *, has_stdin: bool
     ) -> subprocess.Popen[bytes]:
         if _IS_LEAKING:
             _check_descriptors()
@@ -265,7 +269,7 @@ class GitCommands:
             close_fds=True,
             pass_fds=self._inherited,
             start_new_session=True,
-            cwd=WORKING_DIRECTORY,
+            cwd=directory,
             env=environment,
         )
 

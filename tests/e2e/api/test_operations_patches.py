@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -105,6 +106,19 @@ def test_a_patch_that_does_not_fit_is_merged_or_told_of(pair: Pair) -> None:
     else:
         assert conflict.oid == clone.oid("HEAD")
     assert moved
+
+
+def test_a_file_that_both_sides_add_is_a_conflict_and_is_written_nowhere(api: Api, odd: str, tmp_path: Path) -> None:
+    """Git checks such a file out, though it is told to change only its index."""
+    target = tmp_path / "planted"
+    path = str(target).removeprefix("/")
+    commit_files(api, odd, create(path, b"ours\n"), branch=A)
+    mail = "From: A <a@b>\nDate: Sun, 13 Sep 2020 12:26:40 +0000\nSubject: x\n\n---\n"
+    mail += f"diff --git a/{path} b/{path}\nnew file mode 100644\n--- /dev/null\n+++ b/{path}\n@@ -0,0 +1 @@\n+theirs\n"
+    for _ in range(4):  # twice at some node
+        answer = apply(api, odd, mail.encode())
+        assert not target.exists()
+        assert (answer.outcome, [one.path for one in answer.conflicts]) == (CONFLICTS, [path.encode()])
 
 
 @pytest.mark.parametrize(
