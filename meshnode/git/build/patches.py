@@ -22,8 +22,9 @@ from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.build.tree_edits import DEPTH_MAX, File
 from meshnode.git.build.workshop import GitWorkshop
-from meshnode.git.disk.files import disk_errors, on_disk, remove_tree
+from meshnode.git.disk.files import disk_errors, disk_full, on_disk, remove_tree
 from meshnode.git.process.command import Completed
+from meshnode.git.process.failure import lacks_space
 from meshnode.ports import ConflictStage, MergeConflict, MergedTree, MergeNote, Patch
 
 MAILBOX_BYTES_MAX: Final = 256 << 20
@@ -150,13 +151,16 @@ class GitPatches:
         """Run in an empty directory: in spite of `--cached`, git checks out a file there that both sides have added."""
         empty = await self.workshop.directory() / "checkout"
         await on_disk(_make_empty, empty)
-        return await self.workshop.git(
+        done = await self.workshop.git(
             ["apply", "--cached", *options, "--whitespace=nowarn", patch.path],
             what="apply the patch",
             environment=index,
             expected=_APPLIED,
             inside=empty,
         )
+        if done.returncode != 0 and lacks_space(done.stderr.decode(errors="replace")):
+            raise disk_full()
+        return done
 
 
 def _make_empty(path: Path) -> None:

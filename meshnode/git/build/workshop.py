@@ -33,10 +33,10 @@ from meshnode.git.build.commit_objects import format_commit, format_tag, parse_c
 from meshnode.git.build.held_objects import HeldObjects
 from meshnode.git.build.loose import read_loose, write_loose_blob, write_loose_objects
 from meshnode.git.build.tree_edits import TreeEdits
-from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_errors, disk_full, on_disk, remove_tree
+from meshnode.git.disk.files import disk_errors, disk_full, on_disk, remove_tree
 from meshnode.git.disk.layout import alternates_of, write_skeleton
 from meshnode.git.process.command import WORKING_DIRECTORY, Completed, GitCommands
-from meshnode.git.process.failure import failure_of, has_unread
+from meshnode.git.process.failure import failure_of, has_unread, lacks_space
 from meshnode.git.process.queries import PLAIN
 from meshnode.git.replica.applied_objects import read_applied
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS
@@ -365,7 +365,7 @@ class GitWorkshop:
 
 def failure_in(what: str, returncode: int, stderr: str, path: Path) -> MeshError:
     """The error for a git process that writes objects, and could not do `what`."""
-    if NO_SPACE_IN_GIT in stderr:
+    if lacks_space(stderr):
         return disk_full()
     return failure_of(what, returncode, stderr, path)
 

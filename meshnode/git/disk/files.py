@@ -26,8 +26,6 @@ from meshnode.git.disk.threads import in_thread
 P = ParamSpec("P")
 T = TypeVar("T")
 
-NO_SPACE_IN_GIT: Final = "No space left on device"
-"""How git says it, in the C locale."""
 RETRY_FULL_MS: Final = 10_000
 """A full disk needs a person or a repack: retrying sooner only adds load."""
 

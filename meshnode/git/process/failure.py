@@ -1,4 +1,7 @@
-"""Decides what a git process that failed means: damage, a request git refuses, or a process that was killed."""
+"""Decides what a git process that failed means: damage, a request git refuses, or a process that was killed.
+
+Git quotes patterns, paths and lines of requests in its complaints. Those say nothing of the repository or the machine, whatever words they have.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,16 @@ from meshnode.base.errors import Corrupt, Hindered, InvalidRequest, MeshError, T
 
 COMPLAINT_CHARS_MAX: Final = 500
 """How much of git's last output travels with an error."""
+_QUOTING = re.compile(
+    r"^fatal: (?:(?:-e option|command line|header), '|file .* has only \d+ line|no such path |pathspec '|invalid date format: "
+    r"|bad/incompatible signature '|name consists only of disallowed |empty ident name |unexpected line: |invalid shallow line: "
+    r"|Invalid deepen|invalid filter-spec |'.*' for 'object:type=|unknown ref |git upload-pack: (?:ambiguous deepen-not|deepen-not is|protocol error|expected ))(?s:.*)"
+    r"|^error: (?:object \w+: gitmodules|cannot convert from )(?s:.*)"
+    r"|^error: (?:patch failed: .*|.*: (?:patch does not apply|does not exist in index|already exists in index))$",
+    re.MULTILINE,
+)
+"""Such complaints. One after which git gives up takes all lines after it: what it quotes may have several."""
+_NO_SPACE: Final = "No space left on device"
 _DAMAGE = re.compile(
     r"does not appear to be a git repository|not a git repository|unable to read|unable to stream|failed to read|is corrupt"
     r"|bad object|inflate|repository corruption"
@@ -33,7 +46,7 @@ _NO_MEMORY = re.compile(r"^(?:fatal|error): .*(?:[Oo]ut of memory|Cannot allocat
 
 def excess_of(command: str, stderr: str, bytes_max: int) -> TooLarge | None:
     """The error for a git that failed at the limit that this node has set to its memory; it would on every replica."""
-    if not _NO_MEMORY.search(stderr):
+    if not _NO_MEMORY.search(_own_words(stderr)):
         return None
     return TooLarge(
         "git needs more memory for this than it may have, as for many millions of paths or huge text files",
@@ -44,6 +57,7 @@ def excess_of(command: str, stderr: str, bytes_max: int) -> TooLarge | None:
 
 def hindrance_of(command: str, returncode: int, stderr: str) -> Hindered | None:
     """The error for a git that failed because of the machine; None where it was the request, or the repository."""
+    stderr = _own_words(stderr)
     child = _CHILD_ENDED.search(stderr)
     if child or -returncode in _ENDED:
         number = int(child[1]) if child else -returncode
@@ -55,7 +69,12 @@ def hindrance_of(command: str, returncode: int, stderr: str) -> Hindered | None:
 
 def has_unread(stderr: str) -> bool:
     """Whether git missed an object on its way, however it ended: some commands go on as if nothing had led to it."""
-    return any(line.startswith("error: ") and _UNREAD.search(line) for line in stderr.splitlines())
+    return any(line.startswith("error: ") and _UNREAD.search(line) for line in _own_words(stderr).splitlines())
+
+
+def lacks_space(stderr: str) -> bool:
+    """Whether git found the disk full."""
+    return _NO_SPACE in _own_words(stderr)
 
 
 def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError:
@@ -65,6 +84,11 @@ def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError
     if returncode < 0:
         crash = MeshError(f"git was killed before it could {what}", signal=-returncode)
         return hindrance_of("git", returncode, "") or crash
-    if _DAMAGE.search(complaint) or _UNREAD.search(stderr):
+    own = _own_words("\n".join(lines)).strip()
+    if _DAMAGE.search(own[-COMPLAINT_CHARS_MAX:].replace(str(path), "")) or _UNREAD.search(own):
         return Corrupt(f"git could not {what}", complaint=complaint)
     return InvalidRequest(f"git refused to {what}", complaint=complaint)
+
+
+def _own_words(stderr: str) -> str:
+    return _QUOTING.sub("", stderr) if stderr else ""

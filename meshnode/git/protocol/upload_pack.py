@@ -54,6 +54,9 @@ _EAGER_BYTES: Final = 64 << 10
 CACHE_BYTES_MAX: Final = 64 << 20
 """Rendered references kept in memory by one node."""
 _NOT_OURS: Final = re.compile(r"not our ref ([0-9a-f]{40,64})")
+_NO_PATTERNS: Final = re.compile(rb"fatal: unable to (?:access sparse blob|parse sparse filter data) in ")
+_END_BYTES: Final = 8 << 10
+"""How much of an answer's end holds git's last words."""
 _CONFIG: Final = ("uploadpack.allowFilter=true", "uploadpack.allowAnySHA1InWant=true")
 """Lets a partial clone fetch the objects that it left out by protocol 0 and 1 too; protocol 2 always does."""
 _FETCH_CONFIG: Final = (*_CONFIG, "pack.window=4")
@@ -178,19 +181,22 @@ class UploadPackProtocol:
             # Owned by this generator: it ends before the process is left.
             pump = asyncio.create_task(_pump(process, request, check))
             try:
-                sent, refusal = 0, b""
+                sent, refusal, end = 0, b"", b""
                 while chunk := await (process.read if sent < _EAGER_BYTES else process.read_bulk)(CHUNK_BYTES):
                     if refusal or (not sent and chunk[4:].startswith(b"ERR ")):
                         refusal += chunk  # until it is known whether the client is wrong, or this replica
                     else:
                         yield chunk
                     sent += len(chunk)
+                    end = end[-_END_BYTES:] + chunk[-_END_BYTES:]
                 returncode = await process.wait()
                 if pump.done():
                     await pump
                 if returncode != 0:
-                    failure = _missed_tip(snapshot, process.stderr_tail) or failure_of(
-                        "serve the fetch", returncode, process.stderr_tail, path
+                    failure = (
+                        _missed_tip(snapshot, process.stderr_tail)
+                        or _bad_filter(end + process.stderr_bytes)
+                        or failure_of("serve the fetch", returncode, process.stderr_tail, path)
                     )
                     # What git says to the client of a request that it refuses is the whole answer.
                     if returncode < 0 or sent == 0 or isinstance(failure, Corrupt):
@@ -215,6 +221,11 @@ def _missed_tip(snapshot: RefsSnapshot, stderr: str) -> Corrupt | None:
     if refused is None or refused[1] not in snapshot.refs.values():
         return None
     return Corrupt("git cannot read what a reference names", oid=refused[1])
+
+
+def _bad_filter(last_words: bytes) -> InvalidRequest | None:
+    """A client's mistake that git takes for damage: `sparse:oid=` names no file. Only the client is told so, as a rule."""
+    return InvalidRequest("the filter names no file of patterns") if _NO_PATTERNS.search(last_words) else None
 
 
 async def _pump(

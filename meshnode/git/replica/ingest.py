@@ -31,8 +31,9 @@ from meshnode.base.errors import (
 from meshnode.base.ids import HEAD, SYMBOLIC, Generation, ObjectId
 from meshnode.config import PushSettings
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk
+from meshnode.git.disk.files import disk_full, on_disk
 from meshnode.git.process.command import GitCommands
+from meshnode.git.process.failure import lacks_space
 from meshnode.git.process.input_turns import InputInTurns
 from meshnode.git.process.running import PIPE_BYTES, GitProcess
 from meshnode.git.protocol.fork_boundary import ForkBoundary
@@ -348,7 +349,7 @@ class GitIngest:
 
 def pack_refusal(stderr: str, bytes_max: int) -> MeshError:
     """What git's last words about a pack mean to the one who sent it."""
-    if NO_SPACE_IN_GIT in stderr:
+    if lacks_space(stderr):
         return disk_full()
     if "exceeds maximum allowed size" in stderr:
         return Overloaded("pack is too large", bytes_max=bytes_max)

@@ -15,8 +15,8 @@ from meshnode.base.ids import HEAD, ObjectId, RefName, RoundId
 from meshnode.config import PushSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk
-from meshnode.git.process.failure import has_unread
+from meshnode.git.disk.files import disk_full, on_disk
+from meshnode.git.process.failure import has_unread, lacks_space
 from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.connectivity import REFERENCES_MIN, Connectivity
 from meshnode.git.replica.delta_search import WINDOW
@@ -299,6 +299,6 @@ class GitPackStore:
 
 
 def _broken(stderr: str) -> MeshError:
-    if NO_SPACE_IN_GIT in stderr:
+    if lacks_space(stderr):
         return disk_full()
     return Corrupt("git cannot read the repository's objects", detail=stderr.strip()[-300:])

@@ -22,8 +22,9 @@ from meshnode.base.errors import Corrupt, DeadlineExceeded, Hindered
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, symbolic_target
 from meshnode.core.refs import RefEdit
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk
+from meshnode.git.disk.files import disk_full, on_disk
 from meshnode.git.process.command import GitCommands
+from meshnode.git.process.failure import lacks_space
 from meshnode.git.replica.refs import DiskRefs, read_refs, remove_locks, write_packed, write_symbolic
 
 log = logging.getLogger("meshnode.git")
@@ -162,7 +163,7 @@ async def _try_update_ref(commands: GitCommands, git_dir: Path, edits: Sequence[
     except Hindered as error:
         facts = error.fields
     else:
-        if completed.returncode > 0 and NO_SPACE_IN_GIT in completed.stderr.decode(errors="replace"):
+        if completed.returncode > 0 and lacks_space(completed.stderr.decode(errors="replace")):
             raise disk_full()
         if completed.returncode >= 0:
             return completed.returncode == 0

@@ -32,7 +32,8 @@ from meshnode.base.errors import Corrupt, MeshError, ReplicaBehind, RepositoryNo
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts, size_of
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import NO_SPACE_IN_GIT, disk_full, on_disk, remove_tree
+from meshnode.git.disk.files import disk_full, on_disk, remove_tree
+from meshnode.git.process.failure import lacks_space
 from meshnode.git.replica.copied_packs import BYTES_MAX, OBJECTS_MAX, copy_packs
 from meshnode.git.replica.delta_search import WINDOW, DeltaSearch
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
@@ -280,7 +281,7 @@ class GitUpkeep:
             raise MeshError("git was killed", command=args[0], signal=-done.returncode)
         if done.returncode != 0:
             complaint = done.stderr.decode(errors="replace").strip()[-500:]
-            if NO_SPACE_IN_GIT in complaint:
+            if lacks_space(complaint):
                 raise disk_full()
             raise Corrupt(f"git {args[0]} failed", complaint=complaint)
         return done.stdout
