@@ -307,6 +307,8 @@ async def _look_ahead(read: ObjectRead, revisions: Sequence[str]) -> None:
 async def _series(read: ObjectRead, series: diff_pb2.CommitRange) -> tuple[ObjectId, ObjectId]:
     base = await read.resolve(series.base, ObjectKind.COMMIT)
     tip = await read.resolve(series.tip, ObjectKind.COMMIT)
+    if base.oid == tip.oid:
+        raise InvalidRequest("a series has no commits: its base is its tip", oid=tip.oid)
     return base.oid, tip.oid
 
 

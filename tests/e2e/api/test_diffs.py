@@ -324,6 +324,17 @@ def test_changed_paths_end_at_their_limit(api: Api, oddities: Path) -> None:
     assert (truncated, len(found[0, 0])) == (False, HUGE_ENTRIES)
 
 
+@pytest.mark.usefixtures("oddities")
+def test_a_series_without_commits_is_refused_for_that_reason(api: Api) -> None:
+    series = {"old": {"base": "main", "tip": "main"}, "new": {"base": "main~2", "tip": "main"}}
+    with pytest.raises(InvalidRequest, match="its base is its tip"):
+        api.stream(
+            "DiffService/RangeDiff",
+            diff_pb2.RangeDiffRequest(repository=ODDITIES, **series),
+            diff_pb2.RangeDiffResponse,
+        )
+
+
 def test_series_are_compared_as_range_diff_does(api: Api, oddities: Path) -> None:
     request = diff_pb2.RangeDiffRequest(
         repository=ODDITIES,
