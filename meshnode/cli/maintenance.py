@@ -97,36 +97,43 @@ def optimize(ctx: click.Context, target: Target, name: str, *, is_json: bool) ->
 @click.command("accept-data-loss")
 @click.argument("name")
 @click.option("--node", required=True, help="Whose replica becomes the truth.")
+@click.option("--empty", is_flag=True, help="No node has a copy: go on without references, to push, restore or delete.")
 @click.option("--dry-run", is_flag=True, help="Say what would be lost; change nothing.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @target_options
 @json_option
-def accept_data_loss(target: Target, name: str, node: str, *, dry_run: bool, yes: bool, is_json: bool) -> None:
+def accept_data_loss(
+    target: Target, name: str, node: str, *, empty: bool, dry_run: bool, yes: bool, is_json: bool
+) -> None:
     """Make one replica the truth where no consistent one is left.
 
     Writes that only other replicas had are lost for good. Refused while a consistent replica answers.
     """
-    request = pb.AcceptDataLossRequest(name=parse_repository_name(name), node=parse_node_id(node), dry_run=True)
+    request = pb.AcceptDataLossRequest(
+        name=parse_repository_name(name), node=parse_node_id(node), dry_run=True, empty=empty
+    )
     plan = _ask_loss(target, request, is_write=False)
     if dry_run or plan.obstacle:
         _print_plan(plan, is_json=is_json)
+    chosen = "an empty replica" if empty else f"{node}'s replica"
     if plan.obstacle:
+        has_copy = empty or any(member.generation for member in plan.members)
         raise CommandError(
             "nothing may be given up here",
             reason=plan.obstacle,
-            advice="`meshnode repo show` tells who has what",
+            advice="`meshnode repo show` tells who has what" if has_copy else "where no node has a copy, say --empty",
             exit_code=ExitCode.REFUSED,
         )
     if dry_run:
         return
     if not yes:
         _print_plan(plan, is_json=False, err=is_json)  # it goes with the question, and JSON is one answer
-        click.confirm(f"Make {node}'s replica of {name} the truth for good?", abort=True, err=True)
+        click.confirm(f"Make {chosen} of {name} the truth for good?", abort=True, err=True)
     request.dry_run = False
     done = _ask_loss(target, request, is_write=True)
     _print_plan(done, is_json=is_json)
     if not is_json:
-        click.echo(f"{node}'s replica of {name} is the truth now, as generation {done.new_generation}")
+        click.echo(f"{chosen} of {name} is the truth now, as generation {done.new_generation}")
 
 
 def _ask_loss(target: Target, request: pb.AcceptDataLossRequest, *, is_write: bool) -> pb.AcceptDataLossResponse:

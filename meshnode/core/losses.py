@@ -51,6 +51,19 @@ def obstacle_to_loss(
     return ""
 
 
+def obstacle_to_emptiness(
+    generations: Mapping[NodeId, Generation], conditions: Mapping[NodeId, ReplicaCondition], online: Collection[NodeId]
+) -> str:
+    """Why a repository may not go on without references, "" where it may. Any copy is better, believed in or not."""
+    generation, node = max(((generation, node) for node, generation in generations.items()), default=(0, ""))
+    if generation:
+        return f"{node} has a copy of generation {generation}: nothing has to begin empty"
+    for node, condition in conditions.items():
+        if condition is ReplicaCondition.SILENT and node in online:
+            return f"{node} is online but did not answer, and may have a copy: reach it, or stop it for good, first"
+    return ""
+
+
 def new_generation(record: Record, known: Iterable[Generation]) -> Generation:
     """One past every generation that the record or any replica knows of."""
     return Generation(max([record.generation, *known]) + 1)

@@ -89,12 +89,12 @@ class LossPlan:
 class Losses(Protocol):
     """Giving up published writes, by an operator's decision and never otherwise."""
 
-    async def plan_loss(self, name: RepositoryName) -> LossPlan:
+    async def plan_loss(self, name: RepositoryName, *, is_empty: bool = False) -> LossPlan:
         """Say what making this node's replica the truth would lose. Raises RepositoryNotFound, NotFound."""
         ...
 
-    async def accept_loss(self, name: RepositoryName, *, actor: str) -> LossPlan:
-        """Make this node's replica the truth.
+    async def accept_loss(self, name: RepositoryName, *, actor: str, is_empty: bool = False) -> LossPlan:
+        """Make this node's replica the truth; with `is_empty` one without references, where nobody has a copy.
 
         Raises:
             InvalidRequest: the plan's obstacle.

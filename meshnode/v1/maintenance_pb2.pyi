@@ -81,14 +81,16 @@ class ReplicaUpkeep(_message.Message):
     def __init__(self, node: _Optional[str] = ..., packs_before: _Optional[int] = ..., packs_after: _Optional[int] = ..., removed: _Optional[int] = ..., note: _Optional[str] = ...) -> None: ...
 
 class AcceptDataLossRequest(_message.Message):
-    __slots__ = ("name", "node", "dry_run")
+    __slots__ = ("name", "node", "dry_run", "empty")
     NAME_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    EMPTY_FIELD_NUMBER: _ClassVar[int]
     name: str
     node: str
     dry_run: bool
-    def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+    empty: bool
+    def __init__(self, name: _Optional[str] = ..., node: _Optional[str] = ..., dry_run: _Optional[bool] = ..., empty: _Optional[bool] = ...) -> None: ...
 
 class AcceptDataLossResponse(_message.Message):
     __slots__ = ("name", "node", "generation", "chosen_generation", "new_generation", "members", "lost", "obstacle")

@@ -106,3 +106,36 @@ def test_it_is_refused_while_a_consistent_replica_answers_and_the_dead_come_back
         assert list_refs(cluster.url(node, NAME))["refs/heads/main"] == old
     assert cluster.meshnode("repo", "scrub", NAME, check=False).returncode == 0
     assert cluster.meshnode("repo", "verify", NAME, check=False).returncode == 0
+
+
+def test_with_all_copies_lost_repositories_begin_empty_and_are_restored_pushed_to_and_deleted(
+    cluster: Cluster, work: Path, tmp_path: Path
+) -> None:
+    fork, gone, tip = "team/fork", "team/gone", git("rev-parse", "HEAD", cwd=work).stdout.strip()
+    git("push", "--quiet", cluster.url(1, NAME), "main", cwd=work)
+    cluster.meshnode("repo", "fork", NAME, fork)
+    cluster.meshnode("repo", "create", gone, "--object-format", "sha256")
+    cluster.meshnode("backup", "create", str(tmp_path / "backups"))
+    for name in (NAME, fork, gone):
+        cluster.wait_consistent(name)
+    for node in cluster.numbers:
+        cluster.kill_at_rest(node)
+    for node in cluster.numbers:
+        for path in cluster.node_path(node).glob("repositories/*/*"):
+            shutil.rmtree(path)
+    cluster.up()
+    wait_until(lambda: not consistent(cluster), what="nobody is believed in")
+    assert "--empty" in cluster.meshnode("repo", "accept-data-loss", NAME, "--node", "n1", check=False).stderr
+
+    for name in (fork, NAME, gone):  # a fork need not wait for its parent
+        cluster.meshnode("repo", "accept-data-loss", name, "--node", "n2", "--empty", "--yes")
+        cluster.wait_consistent(name)
+        assert list_refs(cluster.url(3, name)) == {}
+    git("push", "--quiet", cluster.url(1, fork), "main", cwd=work)
+    cluster.meshnode("restore", str(tmp_path / "backups"), NAME, "--replace")
+    cluster.meshnode("repo", "delete", gone, "--purge", "--yes")
+    for name in (NAME, fork):
+        cluster.wait_consistent(name)
+        assert list_refs(cluster.url(3, name))["HEAD"] == tip
+        assert cluster.meshnode("repo", "scrub", name, check=False).returncode == 0
+    assert cluster.json("repo", "list", "--unhealthy") == []

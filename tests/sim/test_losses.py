@@ -22,7 +22,7 @@ from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.core import keys
 from meshnode.core.record import encode_record
 from meshnode.core.round import ReplicaKey
-from meshnode.git.replica.stores import REBASE_STATE
+from meshnode.git.replica.stores import REBASE_STATE, REPLACE_BEGUN, REPLACE_REFS
 from meshnode.ports import LossPlan, Put
 from tests.sim.memory_cluster import MAIN, MemoryCluster
 from tests.sim.virtual_time import run_virtual
@@ -67,8 +67,8 @@ async def key_of(cluster: MemoryCluster) -> ReplicaKey:
     return record.key
 
 
-async def accept(cluster: MemoryCluster, node: str) -> LossPlan:
-    return await cluster.engine(node).losses.accept_loss(RepositoryName(NAME), actor="application:operator")
+async def accept(cluster: MemoryCluster, node: str, **how: bool) -> LossPlan:
+    return await cluster.engine(node).losses.accept_loss(RepositoryName(NAME), actor="application:operator", **how)
 
 
 async def plan(cluster: MemoryCluster, node: str) -> LossPlan:
@@ -311,5 +311,47 @@ def test_a_copy_that_was_set_aside_can_become_the_truth() -> None:
         await cluster.wait_until_consistent(NAME)
         for node in cluster.nodes:
             assert await cluster.read(node, NAME) == A
+
+    play(story)
+
+
+def test_nothing_begins_empty_while_a_copy_may_be_had() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await lose(cluster, "n1", "n2")
+        before = await cluster.record(NAME)
+        for node in ("n1", "n3"):
+            with pytest.raises(InvalidRequest, match="n3 has a copy of generation 2"):
+                await accept(cluster, node, is_empty=True)
+        cluster.links.cut(NodeId("n1"), NodeId("n3"))
+        with pytest.raises(InvalidRequest, match="n3 is online but did not answer"):
+            await accept(cluster, "n1", is_empty=True)
+        cluster.links.mend_all()
+        await cluster.engine("n3").repairer.set_aside(before.key, "a pack is damaged")
+        with pytest.raises(InvalidRequest, match="n3 has a copy"):
+            await accept(cluster, "n3", is_empty=True)
+        assert (await cluster.record(NAME)).generation == before.generation
+
+    play(story)
+
+
+@pytest.mark.parametrize("step", [REPLACE_BEGUN, REPLACE_REFS])
+def test_a_death_while_the_empty_replica_is_made_is_mended_by_asking_again(step: str) -> None:
+    def die(name: str) -> None:
+        if name == step:
+            raise MeshError("dead")
+
+    async def story(cluster: MemoryCluster) -> None:
+        cluster.nodes[NodeId("n3")].disk.replicas.clear()
+        cluster.nodes[NodeId("n3")].step = die
+        await lose(cluster, "n1", "n2")
+        with pytest.raises(MeshError, match="dead"):
+            await accept(cluster, "n3", is_empty=True)
+        cluster.nodes[NodeId("n3")].step = lambda _name: None
+        await cluster.crash("n3")
+        await cluster.restart("n3")
+        assert (await accept(cluster, "n3", is_empty=True)).new_generation == 6
+        await cluster.wait_until_consistent(NAME)
+        assert await cluster.read("n1", NAME) is None
+        assert (await cluster.set_ref("n2", NAME, D)).generation == 7
 
     play(story)

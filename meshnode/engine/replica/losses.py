@@ -1,4 +1,5 @@
-"""Makes this node's replica the truth where no consistent one is left. Only an operator asks for it.
+"""Makes this node's replica the truth where no consistent one is left. Only an operator asks for it, and can ask for
+an empty one where nobody has a copy.
 
     describe every member, and here what was set aside where nothing else is left -> a consistent one answers? refuse
     publish: generation past all that is known, a new round, this replica's references, everyone listed   (I4)
@@ -17,10 +18,18 @@ from dataclasses import replace
 from typing import Final
 
 from meshnode.base.errors import Corrupt, Fenced, InvalidRequest, MeshError, NotFound, OutcomeUnknown
-from meshnode.base.ids import Generation, NodeId, RepositoryName, RoundId
+from meshnode.base.ids import HEAD, Generation, NodeId, RepositoryName, RoundId, symbolic
+from meshnode.core.default_branch import USUAL
 from meshnode.core.keys import partition_key, record_key
-from meshnode.core.losses import ReplicaCondition, new_generation, obstacle_to_loss, record_after_loss
+from meshnode.core.losses import (
+    ReplicaCondition,
+    new_generation,
+    obstacle_to_emptiness,
+    obstacle_to_loss,
+    record_after_loss,
+)
 from meshnode.core.record import Record, consistent_nodes, encode_record
+from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round, unshared_round_id
 from meshnode.engine.ground.records import RecordAt, Records, listing_mark
 from meshnode.engine.ground.site import Site
@@ -46,6 +55,7 @@ DEEP_MS: Final = 20_000
 """How long a replica that may be the truth may take to check itself; one that answers and takes longer counts as
 sound, so that a large repository is never given up for being large."""
 LOST_ROUNDS_MAX: Final = 200
+_NO_REFERENCES: Final = {HEAD: symbolic(USUAL[0])}
 
 
 class DataLosses:
@@ -70,25 +80,25 @@ class DataLosses:
         self._participant = participant
         self._entropy = site.entropy
 
-    async def plan_loss(self, name: RepositoryName) -> LossPlan:
+    async def plan_loss(self, name: RepositoryName, *, is_empty: bool = False) -> LossPlan:
         """Say what making this node's replica the truth would lose. Raises RepositoryNotFound, NotFound."""
         record = await self._records.find(name)
         key = record.key
-        return await self._plan(key, await self._records.read(key))
+        return await self._plan(key, await self._records.read(key), is_empty=is_empty)
 
-    async def accept_loss(self, name: RepositoryName, *, actor: str) -> LossPlan:
+    async def accept_loss(self, name: RepositoryName, *, actor: str, is_empty: bool = False) -> LossPlan:
         """Make this node's replica the truth. Raises InvalidRequest, Fenced, OutcomeUnknown, NotFound."""
         record = await self._records.find(name)
         key = record.key
         at = await self._records.read(key)
-        plan = await self._plan(key, at)
+        plan = await self._plan(key, at, is_empty=is_empty)
         if plan.obstacle:
             raise InvalidRequest(plan.obstacle, repository=name)
         return await self._replicas.run_to_end("accept-loss", self._accept(key, at, plan, actor))
 
     # ------------------------------------------------------------ the plan
 
-    async def _plan(self, key: ReplicaKey, at: RecordAt) -> LossPlan:
+    async def _plan(self, key: ReplicaKey, at: RecordAt, *, is_empty: bool) -> LossPlan:
         record = at.record
         if record is None:
             raise NotFound("the repository has no record", repository=key.repository)
@@ -106,6 +116,7 @@ class DataLosses:
         generations = {
             node: account.generation for node, account in accounts.items() if isinstance(account, ReplicaDescription)
         }
+        unusable = obstacle_to_emptiness(generations, conditions, self._online()) if is_empty else _unusable(mine)
         return LossPlan(
             name=record.name,
             chosen=self._own,
@@ -122,7 +133,7 @@ class DataLosses:
                 for node, account in accounts.items()
             ),
             lost=await self._lost(key, chosen_generation, generations),
-            obstacle=obstacle or _unusable(mine),
+            obstacle=obstacle or unusable,
         )
 
     async def _describe(self, node: NodeId, key: ReplicaKey, is_believed: bool) -> ReplicaDescription | str | None:
@@ -181,22 +192,33 @@ class DataLosses:
     async def _accept(self, key: ReplicaKey, at: RecordAt, plan: LossPlan, actor: str) -> LossPlan:
         disk = self._replicas.disk
         async with self._replicas.locks.hold(key):
-            state = await disk.store.load(key)
-            if state is None or not state.generation:
-                state = await self._put_back(key)
-            if state is None or state.generation != plan.chosen_generation:
-                raise Fenced("this node's replica changed meanwhile; look again", node=self._own)
-            if await disk.reader.digest_on_disk(key) != state.refs_digest:
-                raise Corrupt("references on disk are not those of the replica's generation", node=self._own)
+            state = await self._chosen(key, plan)
             round_id = unshared_round_id(self._entropy.new_id())
             wanted = replace(state, generation=plan.new_generation, round_id=round_id, prepared=())
             log.error("data_loss_decided", extra=_audit(plan, round_id, actor))
             self._replicas.activity.note_inconsistent(key)
-            await self._publish(key, at, wanted)
-            await disk.store.rebase(wanted)
+            await self._publish(key, at, wanted, is_empty=not plan.chosen_generation)
+            if plan.chosen_generation:
+                await disk.store.rebase(wanted)
+            else:
+                await disk.store.replace(wanted, _NO_REFERENCES, None)
         log.error("data_loss_accepted", extra=_audit(plan, round_id, actor))
         self._replicas.report_behind(key, "made the truth by an operator")
         return plan
+
+    async def _chosen(self, key: ReplicaKey, plan: LossPlan) -> ReplicaState:
+        """What is to become the truth, as the plan found it; the caller holds the replica's lock."""
+        disk = self._replicas.disk
+        state = await disk.store.load(key)
+        if plan.chosen_generation and (state is None or not state.generation):
+            state = await self._put_back(key)
+        if (0 if state is None else state.generation) != plan.chosen_generation:
+            raise Fenced("this node's replica changed meanwhile; look again", node=self._own)
+        if state is None or not state.generation:
+            return _without_references(plan.record)
+        if await disk.reader.digest_on_disk(key) != state.refs_digest:
+            raise Corrupt("references on disk are not those of the replica's generation", node=self._own)
+        return state
 
     async def _put_back(self, key: ReplicaKey) -> ReplicaState | None:
         """Where nothing else is here, the copy that the plan was made with; the caller holds the replica's lock."""
@@ -207,11 +229,11 @@ class DataLosses:
             log.error("replica_put_back", extra={"repository": key.repository, "kept": copy.place})
         return await store.load(key)
 
-    async def _publish(self, key: ReplicaKey, at: RecordAt, wanted: ReplicaState) -> None:
+    async def _publish(self, key: ReplicaKey, at: RecordAt, wanted: ReplicaState, *, is_empty: bool) -> None:
         assert at.record is not None
         assert wanted.round_id is not None
         record = record_after_loss(
-            at.record,
+            replace(at.record, is_head_chosen=False) if is_empty else at.record,
             at.partition,
             generation=wanted.generation,
             round_id=wanted.round_id,
@@ -238,6 +260,19 @@ class DataLosses:
             return
         if revision is None:
             raise Fenced("the record changed meanwhile; look again", repository=key.repository)
+
+
+def _without_references(record: Record) -> ReplicaState:
+    return ReplicaState(
+        key=record.key,
+        name=record.name,
+        generation=Generation(0),
+        round_id=None,
+        refs_digest=digest_of(_NO_REFERENCES),
+        object_format=record.object_format,
+        is_deleted=False,
+        fork_parent=record.fork_parent,
+    )
 
 
 def _description_of(copy: AsideCopy, node: NodeId) -> ReplicaDescription:

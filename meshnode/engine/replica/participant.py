@@ -292,13 +292,14 @@ class Participant:
         state = await self._replicas.load(key)
         if state is None or state.is_deleted:
             return None
-        snapshot = await self._replicas.disk.reader.snapshot(key)
+        # One that was left half filled has no references that could be read.
+        names = (await self._replicas.disk.reader.snapshot(key)).names if state.generation else ()
         description = ReplicaDescription(
             node=self._own,
             generation=state.generation,
             round_id=state.round_id,
             refs_digest=state.refs_digest,
-            ref_count=len(snapshot.names),
+            ref_count=len(names),
             size_bytes=await self._replicas.disk.reader.size_bytes(key),
             prepared=tuple(known.round_id for known in state.prepared),
         )

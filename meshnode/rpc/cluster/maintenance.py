@@ -96,8 +96,8 @@ class MaintenanceServicer:
                 chosen, call.method.path, call.body, forwarding_metadata(call), timeout_ms=self._left_ms(call)
             )
         if request.dry_run:
-            return loss_message(await self._losses.plan_loss(name))
-        plan = await self._losses.accept_loss(name, actor=call.actor)
+            return loss_message(await self._losses.plan_loss(name, is_empty=request.empty))
+        plan = await self._losses.accept_loss(name, actor=call.actor, is_empty=request.empty)
         call.facts["generation"] = plan.new_generation
         return loss_message(plan)
 

@@ -646,12 +646,12 @@ class FakeLosses:
 
     actors: list[str] = field(default_factory=list)
 
-    async def plan_loss(self, name: RepositoryName) -> LossPlan:
-        assert name == NAME
+    async def plan_loss(self, name: RepositoryName, *, is_empty: bool = False) -> LossPlan:
+        assert (name, is_empty) == (NAME, False)
         return some_plan("n2 is consistent")
 
-    async def accept_loss(self, name: RepositoryName, *, actor: str) -> LossPlan:
-        assert name == NAME
+    async def accept_loss(self, name: RepositoryName, *, actor: str, is_empty: bool = False) -> LossPlan:
+        assert (name, is_empty) == (NAME, False)
         self.actors.append(actor)
         return some_plan()
 
