@@ -79,9 +79,9 @@ class GitPatches:
         if done.returncode == 0:
             await edits.replace(await in_background(len(paths), _changes, paths, before, after))
             return MergedTree(tree=await self.workshop.write_edits(edits))
-        words = (plain.stderr or done.stderr).decode(errors="replace").strip()
         if not conflicts:
-            raise InvalidRequest("the patch does not apply", patch=patch.number, complaint=words[-300:])
+            raise _refusal(patch, plain.stderr or done.stderr)
+        words = (plain.stderr or done.stderr).decode(errors="replace").strip()
         note = MergeNote(kind="CONFLICT (patch)", paths=tuple(one.path for one in conflicts), text=words[-4_000:])
         return MergedTree(tree=tree, conflicts=conflicts, notes=(note,))
 
@@ -128,10 +128,12 @@ class GitPatches:
         return done.stdout
 
     async def _paths(self, patch: Patch) -> set[bytes]:
-        """What a patch names; nothing where git cannot read it. Of a rename or a copy git tells only where it ends."""
+        """All that a patch names; of a rename or a copy git tells only where it ends. Raises InvalidRequest: it cannot be read."""
         count = partial(self.workshop.git, what="read the patch", expected=_APPLIED)
         arguments = ["apply", "--numstat", "-z", "--whitespace=nowarn", patch.path]
         forth, back = await both(count(arguments), count([*arguments, "--reverse"]))
+        if forth.returncode != 0 or back.returncode != 0:
+            raise _refusal(patch, forth.stderr or back.stderr)
         lines = (forth.stdout + back.stdout).split(b"\0")[:-1]
         return await in_background(len(lines), lambda: {line.split(b"\t", 2)[-1] for line in lines})
 
@@ -161,6 +163,11 @@ class GitPatches:
         if done.returncode != 0 and lacks_space(done.stderr.decode(errors="replace")):
             raise disk_full()
         return done
+
+
+def _refusal(patch: Patch, stderr: bytes) -> InvalidRequest:
+    words = stderr.decode(errors="replace").strip()
+    return InvalidRequest("the patch does not apply", patch=patch.number, complaint=words[-300:])
 
 
 def _make_empty(path: Path) -> None:
