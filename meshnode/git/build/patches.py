@@ -74,6 +74,8 @@ class GitPatches:
         plain = done = await self._apply(patch, index)
         if plain.returncode != 0 and all(path.count(b"/") < DEPTH_MAX for path in paths):  # or it could not be removed
             done = await self._apply(patch, index, "--3way")
+        if done.returncode != 0 and await in_background(len(paths), _met_full_disk, plain.stderr + done.stderr, paths):
+            raise disk_full()
         listed = await self.workshop.git(["ls-files", "--stage", "-z"], what="list files", environment=index)
         after, conflicts = await in_background(len(paths) + len(before), _parse_index, listed.stdout)
         if done.returncode == 0:
@@ -129,6 +131,7 @@ class GitPatches:
 
     async def _paths(self, patch: Patch) -> set[bytes]:
         """All that a patch names; of a rename or a copy git tells only where it ends. Raises InvalidRequest: it cannot be read."""
+        await self.workshop.directory()  # it is not made for two at once
         count = partial(self.workshop.git, what="read the patch", expected=_APPLIED)
         arguments = ["apply", "--numstat", "-z", "--whitespace=nowarn", patch.path]
         forth, back = await both(count(arguments), count([*arguments, "--reverse"]))
@@ -153,21 +156,23 @@ class GitPatches:
         """Run in an empty directory: in spite of `--cached`, git checks out a file there that both sides have added."""
         empty = await self.workshop.directory() / "checkout"
         await on_disk(_make_empty, empty)
-        done = await self.workshop.git(
+        return await self.workshop.git(
             ["apply", "--cached", *options, "--whitespace=nowarn", patch.path],
             what="apply the patch",
             environment=index,
             expected=_APPLIED,
             inside=empty,
         )
-        if done.returncode != 0 and lacks_space(done.stderr.decode(errors="replace")):
-            raise disk_full()
-        return done
 
 
 def _refusal(patch: Patch, stderr: bytes) -> InvalidRequest:
     words = stderr.decode(errors="replace").strip()
     return InvalidRequest("the patch does not apply", patch=patch.number, complaint=words[-300:])
+
+
+def _met_full_disk(stderr: bytes, paths: set[bytes]) -> bool:
+    """Git quotes paths in more ways than are worth listing: it is not believed where one of them has the same words."""
+    return lacks_space(stderr.decode(errors="replace")) and not any(b"space left" in path for path in paths)
 
 
 def _make_empty(path: Path) -> None:

@@ -18,7 +18,7 @@ _QUOTING = re.compile(
     r"^fatal: (?:(?:-e option|command line|header), '|file .* has only \d+ line|no such path |pathspec '|invalid date format: "
     r"|bad/incompatible signature '|name consists only of disallowed |empty ident name |unexpected line: |invalid shallow line: "
     r"|Invalid deepen|invalid filter-spec |'.*' for 'object:type=|unknown ref |git upload-pack: (?:ambiguous deepen-not|deepen-not is|protocol error|expected ))(?s:.*)"
-    r"|^error: (?:object \w+: gitmodules|cannot convert from )(?s:.*)"
+    r"|^error: (?:object \w+: gitmodules|cannot convert from |invalid path '|affected file ')(?s:.*)"
     r"|^error: (?:patch failed: .*|.*: (?:patch does not apply|does not exist in index|already exists in index))$",
     re.MULTILINE,
 )

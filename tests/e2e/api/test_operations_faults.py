@@ -18,6 +18,7 @@ from meshnode.base.errors import MeshError, OutcomeUnknown, Overloaded, QuorumLo
 from meshnode.v1 import operation_pb2 as pb
 from meshnode.v1 import ref_pb2
 from tests.e2e.api.caller import Api
+from tests.e2e.api.test_operations_patches import apply
 from tests.e2e.api.workbench import (
     AUTHOR,
     COMMITTER,
@@ -325,6 +326,18 @@ def test_a_full_disk_refuses_operations_and_harms_nothing(fragile: Cluster, own:
     assert list_refs(fragile.url(1, name))[MAIN] == started.oid
     assert commit_files(own, name, put("small", b"b"), request_key="full").oid
     assert not [kept for node in fragile.numbers for kept in (fragile.node_path(node) / "damaged").iterdir()]
+
+
+def test_a_full_disk_is_not_blamed_on_a_patch(tmp_path: Path, name: str) -> None:
+    """The patch is small, and the file that git makes of it is not."""
+    mail = b"From: A <a@b>\nDate: Sun, 13 Sep 2020 12:26:40 +0000\nSubject: x\n\n---\n"
+    mail += b"--- a/large\n+++ b/large\n@@ -1,2 +1,2 @@\n-old\n+new\n same\n"
+    with running_cluster(tmp_path / "mesh", nodes=1) as cluster, Api(cluster) as api:
+        cluster.meshnode("repo", "create", name)
+        commit_files(api, name, put("large", b"old\nsame\n", *(os.urandom(200_000) for _ in range(10))))
+        with full_disks(cluster), pytest.raises(Overloaded, match="no space"):
+            apply(api, name, mail, branch="refs/heads/main")
+        assert apply(api, name, mail, branch="refs/heads/main").oid
 
 
 def test_a_full_disk_at_the_leader_alone_keeps_nobody_from_writing(work: Path, name: str, tmp_path: Path) -> None:

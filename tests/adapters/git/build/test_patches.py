@@ -162,6 +162,15 @@ async def test_a_path_too_deep_to_be_removed_is_not_checked_out(site: Site, tmp_
     assert list(site.incoming.iterdir()) == []
 
 
+@pytest.mark.parametrize(
+    "path", ["link/No space left on device", "No space left on device", f"../could not read {'a' * 40}"]
+)
+async def test_a_path_says_nothing_of_the_disk(site: Site, tmp_path: Path, path: str) -> None:
+    tree = tree_of(site, {b"link": ("120000", b"d"), b"No space left on device/file": ("100644", b"old\n")})
+    (patch := tmp_path / "patch").write_text(creating(path))
+    assert await by_us(site, tree, patch) is None
+
+
 async def test_directories_that_a_patch_does_not_name_are_not_read(site: Site, tmp_path: Path) -> None:
     missing = f"040000 tree {'1' * 40}\tfar\n".encode()
     tree = ObjectId(git("mktree", "--missing", path=site.path, stdin=missing).decode().strip())
