@@ -26,7 +26,7 @@ _QUOTING = re.compile(
 _NO_SPACE: Final = "No space left on device"
 _DAMAGE = re.compile(
     r"does not appear to be a git repository|not a git repository|unable to read|unable to stream|failed to read|is corrupt"
-    r"|bad object|inflate|repository corruption"
+    r"|bad object|inflate|repository corruption|(?m:^fatal: (?:bad tree object [0-9a-f]{40}|invalid (?:parent|commit) position))"
 )
 """Words of git's last message that tell of the repository; all its other ones tell of the request."""
 _UNREAD = re.compile(r"(?:could not|cannot|unable to) read (?:blob |tree )?['(]?[0-9a-f]{40}", re.IGNORECASE)

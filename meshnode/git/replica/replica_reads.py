@@ -22,7 +22,7 @@ from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.files import on_disk
 from meshnode.git.replica.absent import absent_files
-from meshnode.git.replica.bitmaps import remove_damaged_bitmaps
+from meshnode.git.replica.derived_files import remove_damaged_derived_files
 from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
@@ -125,8 +125,8 @@ class GitReplicaReader:
                     return seen
                 place = await held.enter_async_context(frozen(self._replicas, state, refs))
             git_dir = self._replicas.layout.repository(key)
-            if removed := await on_disk(remove_damaged_bitmaps, git_dir, state.object_format):
-                log.warning("damaged_bitmap_removed", extra={"repository": key.repository, "files": removed})
+            if removed := await on_disk(remove_damaged_derived_files, git_dir, state.object_format):
+                log.warning("damaged_derived_files_removed", extra={"repository": key.repository, "files": removed})
             return replace(seen, problems=tuple(await self._check_objects(place)))
 
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:

@@ -1,0 +1,113 @@
+"""A commit graph changes no answer, whatever dates commits have; one that is damaged goes, and nothing is built on it."""
+
+import pytest
+
+from meshnode.base.errors import Corrupt
+from meshnode.base.ids import RepositoryId
+from meshnode.core.round import ReplicaKey
+from meshnode.git.disk.layout import Layout
+from meshnode.git.process.command import GitCommands
+from meshnode.git.process.queries import Queries
+from meshnode.git.read.contents import GitContents
+from tests.contract.replica_fixtures import KEY, MAIN, GitTestDisk, Writes, git, git_disk, make_source, source, write
+
+__all__ = ["git_disk", "source"]
+
+HARMS = ["another tree", "no parent", "a parent beyond the end"]
+
+
+async def with_graph(disk, object_format="sha1"):
+    stores, writes = disk.open(), Writes(KEY, object_format)
+    await write(stores, writes, writes.create())
+    await write(stores, writes, writes.update({MAIN: disk.objects.third}), disk.pack([disk.objects.third]))
+    await stores.upkeep.write_commit_graph(KEY)
+    return stores
+
+
+def graphs(repository):
+    return [path for path in (repository / "objects/info").rglob("*graph") if path.is_file()]
+
+
+def harm_graph(repository, harm):
+    """Change what the graph says of the commit before the last."""
+    (path,) = graphs(repository)
+    tree = bytes.fromhex(git("rev-parse", f"{MAIN}~^{{tree}}", git_dir=repository).decode())
+    data = bytearray(path.read_bytes())
+    parent = data.index(tree) + len(tree)
+    match harm:
+        case "another tree":
+            data[parent - 1] ^= 1
+        case "no parent":
+            data[parent : parent + 4] = b"\x70\0\0\0"
+        case "a parent beyond the end":
+            data[parent + 1] ^= 1
+    path.unlink()
+    path.write_bytes(data)
+
+
+def queries(disk):
+    return Queries(disk.commands, Layout(disk.data))
+
+
+@pytest.mark.parametrize("object_format", ["sha1", "sha256"])
+@pytest.mark.parametrize("harm", HARMS)
+async def test_a_deep_look_removes_a_graph_only_when_it_is_damaged_and_the_next_one_is_due(
+    tmp_path, object_format, harm
+):
+    disk = GitTestDisk(tmp_path / "data", make_source(tmp_path / "source.git", object_format), GitCommands())
+    stores = await with_graph(disk, object_format)
+    digest = await stores.reader.object_digest(KEY)
+    await stores.reader.inspect(KEY, is_deep=True)
+    harm_graph(disk.repository(KEY), harm)
+    assert (await stores.reader.inspect(KEY, is_deep=True)).problems == ()
+    assert await stores.reader.object_digest(KEY) == digest
+    assert all(pack.is_after_graph for pack in await stores.upkeep.packs(KEY))
+    git("fsck", git_dir=disk.repository(KEY))
+
+
+async def test_a_deep_look_removes_what_stock_git_derives_where_it_is_damaged(git_disk):
+    stores, repository = await with_graph(git_disk), git_disk.repository(KEY)
+    git("commit-graph", "write", "--reachable", git_dir=repository)
+    git("-c", "pack.writeReverseIndex=true", "repack", "-ad", git_dir=repository)
+    git("multi-pack-index", "write", "--bitmap", git_dir=repository)
+    patterns = ("info/commit-graph", "pack/pack-*.rev", "pack/multi-pack-index-*.bitmap", "pack/multi-pack-index")
+    derived = [next(repository.glob(f"objects/{pattern}")) for pattern in patterns]
+    while derived:
+        data = (path := derived.pop(0)).read_bytes()
+        path.unlink()
+        path.write_bytes(data[:16] + bytes([data[16] ^ 1]) + data[17:])
+        assert (await stores.reader.inspect(KEY, is_deep=True)).problems == ()
+        assert [one for one in (path, *derived) if one.exists()] == derived
+
+
+async def test_a_deep_look_at_a_fork_removes_the_damaged_graph_that_it_reads_of_its_parent(git_disk):
+    stores = await with_graph(git_disk)
+    fork = Writes(ReplicaKey(KEY.home, RepositoryId("f" * 32)))
+    await write(stores, fork, fork.create())
+    alternates = git_disk.repository(fork.key) / "objects/info/alternates"
+    alternates.parent.mkdir(exist_ok=True)
+    alternates.write_text(f"{git_disk.repository(KEY)}/objects\n")
+    harm_graph(git_disk.repository(KEY), "no parent")
+    await stores.reader.inspect(fork.key, is_deep=True)
+    assert git("rev-list", "--count", git_disk.objects.third, git_dir=git_disk.repository(fork.key)) == b"3\n"
+
+
+@pytest.mark.parametrize("harm", ["another tree", "a parent beyond the end"])
+async def test_a_read_that_meets_a_damaged_graph_is_not_the_callers_mistake(git_disk, harm):
+    await with_graph(git_disk)
+    harm_graph(git_disk.repository(KEY), harm)
+    with pytest.raises(Corrupt):
+        await queries(git_disk).run(KEY, ["rev-list", "--objects", MAIN], what="walk", deadline_ms=60_000)
+
+
+@pytest.mark.parametrize("harm", HARMS)
+async def test_bundles_and_packs_for_repair_are_whole_beside_a_damaged_graph(git_disk, harm):
+    stores, tip = await with_graph(git_disk), git_disk.objects.third
+
+    async def made():
+        bundle = GitContents(queries(git_disk)).bundle(KEY, [(MAIN, tip)], [], "sha1")
+        return [b"".join([chunk async for chunk in one]) for one in (bundle, stores.packs.pack_objects(KEY, [tip], []))]
+
+    whole = await made()
+    harm_graph(git_disk.repository(KEY), harm)
+    assert await made() == whole
