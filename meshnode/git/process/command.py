@@ -47,6 +47,7 @@ _CONFIG: Final = (
     "maintenance.auto=false",  # housekeeping is scheduled, never a side effect
     "core.hooksPath=/dev/null",
     "attr.tree=",  # git 2.43 to 2.45 look at every commit with the attributes that HEAD has just now
+    "commitGraph.generationVersion=1",  # version 2 goes by dates, and is wrong about ancestors beyond their 34 bits
     *([f"pack.threads={_THREADS}"] if PROCESSORS < MACHINE else []),
 )
 _HOLDING_PATHS: Final = frozenset({"diff-tree", "range-diff", "blame", "log", "archive", "merge-tree"})

@@ -1,5 +1,7 @@
 """A commit graph changes no answer, whatever dates commits have; one that is damaged goes, and nothing is built on it."""
 
+from itertools import permutations
+
 import pytest
 
 from meshnode.base.errors import Corrupt
@@ -8,7 +10,9 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.layout import Layout
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.queries import Queries
+from meshnode.git.read.ancestry import GitAncestry
 from meshnode.git.read.contents import GitContents
+from meshnode.ports import MergeBaseKind
 from tests.contract.replica_fixtures import KEY, MAIN, GitTestDisk, Writes, git, git_disk, make_source, source, write
 
 __all__ = ["git_disk", "source"]
@@ -22,6 +26,16 @@ async def with_graph(disk, object_format="sha1"):
     await write(stores, writes, writes.update({MAIN: disk.objects.third}), disk.pack([disk.objects.third]))
     await stores.upkeep.write_commit_graph(KEY)
     return stores
+
+
+def add_commit(disk, parent, seconds, branch):
+    """A commit behind the node's back, which only git is asked about."""
+    repository, who = disk.repository(KEY), f"Ada <ada@example.org> {seconds} +0000"
+    tree = git("rev-parse", f"{disk.objects.first}^{{tree}}", git_dir=repository).decode().strip()
+    text = f"tree {tree}\nparent {parent}\nauthor {who}\ncommitter {who}\n\n{branch}\n"
+    oid = git("hash-object", "-w", "-tcommit", "--stdin", git_dir=repository, stdin=text.encode()).decode().strip()
+    git("update-ref", f"refs/heads/{branch}", oid, git_dir=repository)
+    return oid
 
 
 def graphs(repository):
@@ -47,6 +61,23 @@ def harm_graph(repository, harm):
 
 def queries(disk):
     return Queries(disk.commands, Layout(disk.data))
+
+
+@pytest.mark.parametrize("seconds", [0, 1 << 32, (1 << 34) + 5, 1_701_000_000_000, (1 << 63) - 1])
+async def test_commits_are_related_as_they_are_whatever_their_dates(git_disk, seconds):
+    """Also by the graph that stock git and the first release write."""
+    stores = await with_graph(git_disk)
+    line = [git_disk.objects.third]
+    for when in (seconds, 1_700_000_100, 1_700_000_200):
+        line.append(add_commit(git_disk, line[-1], when, "line"))
+    git("commit-graph", "write", "--reachable", "--split", git_dir=git_disk.repository(KEY))
+    line.append(add_commit(git_disk, line[-1], 1_700_000_300, "line"))
+    side, ancestry = add_commit(git_disk, line[2], 1_700_000_400, "side"), GitAncestry(queries(git_disk))
+    for _ in range(2):
+        for one, other in permutations(line, 2):
+            assert await stores.packs.is_ancestor(KEY, one, other) == (line.index(one) < line.index(other))
+        assert await ancestry.merge_bases(KEY, MergeBaseKind.BEST, [side, line[-1]]) == [line[2]]
+        await stores.upkeep.write_commit_graph(KEY)
 
 
 @pytest.mark.parametrize("object_format", ["sha1", "sha256"])
