@@ -10,14 +10,17 @@ import itertools
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from random import Random
 
 from meshnode.v1 import diff_pb2, operation_pb2, tree_pb2
 from tests.bench.asked import IN_A_ROW, call, seconds_of, stream
 from tests.bench.clients import seconds_of_git
 from tests.bench.floor import measure_floor
 from tests.bench.measure import Row, interleave
+from tests.bench.push_load import make_text
 from tests.bench.run import Bench
 from tests.e2e.api.caller import Api
+from tests.e2e.api.workbench import Clone, commit_files, put
 from tests.e2e.cluster import git
 from tests.e2e.history import DEMO, make_repository
 
@@ -50,6 +53,8 @@ def measure(bench: Bench) -> None:
         measure_floor(bench, api, "operations", _NAME)
         _reads(bench, api, source)
         _writes(bench, api, clone, iter(sides))
+        for count in (300,) if bench.is_quick else (1_000, 10_000):
+            _many_files(bench, api, count)
 
 
 def _make_sides(clone: Path) -> list[str]:
@@ -147,6 +152,32 @@ def _writes(bench: Bench, api: Api, clone: Path, sides: Iterator[str]) -> None:
         mine, stock = interleave(ways, rounds=bench.rounds(_ROUNDS))
         bench.table.add(Row(what, mine, stock, _AIM))
     git("switch", "--quiet", "main", cwd=clone)
+
+
+def _many_files(bench: Bench, api: Api, count: int) -> None:
+    """A commit of new files of 2 KB, twenty to a directory; stock git has them in its working tree, and pushes to the other server."""
+    name, clone, chance = f"{_NAME}-{count}", bench.work / f"files-{count}", Random(count)
+    bench.cluster.meshnode("repo", "create", name)
+    bench.baseline.create(name)
+    git("config", "http.receivepack", "true", cwd=bench.baseline.path(name))
+    git("init", "--quiet", "--initial-branch=main", str(clone))
+    git("config", "gc.auto", "0", cwd=clone)
+
+    def files(turn: int) -> dict[str, bytes]:
+        return {f"t{turn}/d{number // 20}/f{number}": make_text(chance).body for number in range(count)}
+
+    def commit(turn: int) -> float:
+        actions = [put(path, content) for path, content in files(turn).items()]
+        return seconds_of(lambda: commit_files(api, name, *actions))
+
+    def commit_locally(turn: int) -> float:
+        for path, content in files(turn).items():
+            Clone(clone).write(path, content)
+        commands = (["add", "."], ["commit", "-qm", "Files"], ["push", "-q", bench.baseline.url(name), "main"])
+        return sum(seconds_of_git(*command, cwd=clone) for command in commands)
+
+    mine, stock = interleave({"RPC, three nodes": commit, "git": commit_locally}, rounds=bench.rounds(3))
+    bench.table.add(Row(f"commit {count:,} files, and push", mine, stock, _AIM))
 
 
 def _reads(bench: Bench, api: Api, source: Path) -> None:

@@ -1,21 +1,21 @@
 """Loose objects of a workshop, written and read without a git process.
 
-They are never synced: what is worth keeping leaves a workshop as a pack.
-
 Source: gitformat-loose(5) (git's object-file.c), git-hash-object(1).
 """
 
 from __future__ import annotations
 
-import hashlib
 import zlib
-from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import BinaryIO, Final
+
+from isal import isal_zlib
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import ObjectId
 from meshnode.git.disk.files import read_file
+from meshnode.git.replica.deflating import deflate
+from meshnode.git.replica.pack_format import HASHES, checksum_of
 from meshnode.ports import ObjectKind
 
 _LEVEL: Final = 1
@@ -23,31 +23,23 @@ _LEVEL: Final = 1
 _PIECE_BYTES: Final = 256 << 10
 
 
-def hash_of(object_format: str) -> Callable[[bytes], hashlib._Hash]:
-    """The hash of an object format."""
-    return hashlib.sha256 if object_format == "sha256" else hashlib.sha1
+def id_of(object_format: str, kind: ObjectKind, data: bytes) -> ObjectId:
+    """The id of an object; git looks for a collision when the object leaves the workshop."""
+    return ObjectId(checksum_of(object_format, _header(kind, len(data)) + data).hex())
 
 
-def write_loose_objects(
-    objects: Path, object_format: str, contents: Iterable[tuple[ObjectKind, bytes]]
-) -> list[ObjectId]:
-    """Write objects held in memory; their ids, in order."""
-    written: list[ObjectId] = []
-    for kind, data in contents:
-        whole = _header(kind, len(data)) + data
-        oid = ObjectId(hash_of(object_format)(whole).hexdigest())
-        path = _path(objects, oid)
-        if not path.exists():
-            _put(path, zlib.compress(whole, _LEVEL))
-        written.append(oid)
-    return written
+def write_loose(objects: Path, oid: ObjectId, kind: ObjectKind, data: bytes) -> None:
+    """Write an object held in memory, unless it is there."""
+    path = _path(objects, oid)
+    if not path.exists():
+        _put(path, deflate(_header(kind, len(data)) + data))
 
 
 def write_loose_blob(objects: Path, object_format: str, source: BinaryIO, size: int) -> ObjectId:
     """Write a blob of `size` bytes from a file, piece by piece."""
     header = _header(ObjectKind.BLOB, size)
-    digest = hash_of(object_format)(header)
-    squeeze = zlib.compressobj(_LEVEL)
+    digest = HASHES[object_format](header, usedforsecurity=False)
+    squeeze = isal_zlib.compressobj(_LEVEL)
     temporary = objects / "large.tmp"
     with temporary.open("wb") as file:
         file.write(squeeze.compress(header))

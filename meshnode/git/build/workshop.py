@@ -1,10 +1,11 @@
 """Workshops: scratch repositories beside a replica, where operations build objects.
 
     <data>/incoming/<repository>.workshop.<n>/    bare, without references; borrows the replica's objects
-    open -> blobs, trees, commits (loose, never synced) -> pack -> the way of a push -> removed
+    open -> blobs, trees, commits (never synced) -> pack -> the way of a push -> removed
 
 The directory is made only when git or a worker has to see something, or much was written; until then objects are held in memory
 (`held_objects.py`), and need no pack. So a commit of some files costs no file and no process, and takes none of the node's places for operations.
+From then on, what is held goes to the disk in batches (`scratch_objects.py`).
 
 A workshop holds no promise, as a quarantine holds none: it goes after its operation, behind the answer, and a node that
 starts throws every one away. Git commands run in it see the replica's objects through its alternates and write to it only.
@@ -30,8 +31,9 @@ from meshnode.base.thread_pool import ThreadPool
 from meshnode.config import OperationSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.build.commit_objects import format_commit, format_tag, parse_commit
-from meshnode.git.build.held_objects import HeldObjects
-from meshnode.git.build.loose import read_loose, write_loose_blob, write_loose_objects
+from meshnode.git.build.held_objects import Content, HeldObjects
+from meshnode.git.build.loose import write_loose_blob
+from meshnode.git.build.scratch_objects import ScratchObjects
 from meshnode.git.build.tree_edits import TreeEdits
 from meshnode.git.disk.files import disk_errors, disk_full, on_disk, remove_tree
 from meshnode.git.disk.layout import alternates_of, write_skeleton
@@ -118,7 +120,7 @@ class GitWorkshops:
         finally:
             if workshop.place is not None:
                 self._replicas.end_workshop(workshop.place)
-                if workshop.held is None:
+                if workshop.scratch is not None:
                     await self._begin_removal(workshop.place)
 
     async def _begin_removal(self, path: Path) -> None:
@@ -142,8 +144,10 @@ class GitWorkshop:
     object_format: str
     merging: Callable[[GitWorkshop], Merges]
     patching: Callable[[GitWorkshop], Patches]
-    held: HeldObjects | None
-    """None from the moment that the directory is being made."""
+    held: HeldObjects
+    """What was written and is not on the disk."""
+    scratch: ScratchObjects | None = None
+    """The rest; None until the directory is being made."""
     place: Path | None = None
     """None while it needs no directory, no worker and little memory. Nothing is there before `directory`."""
     _bytes_taken: int = 0
@@ -213,7 +217,7 @@ class GitWorkshop:
 
     async def write_edits(self, edits: TreeEdits) -> ObjectId:
         """Write a changed tree. Raises InvalidRequest."""
-        if self.held is not None:
+        if self.scratch is None:
             self.held.edited.update(edits.edited)
         return await edits.write(self._write_trees)
 
@@ -233,16 +237,16 @@ class GitWorkshop:
         """Write a blob that git made here."""
         return await self._write(ObjectKind.BLOB, data)
 
-    async def write_all(self, contents: Sequence[tuple[ObjectKind, bytes]]) -> list[ObjectId]:
+    async def write_all(self, contents: Sequence[Content]) -> list[ObjectId]:
         """Write objects; their ids, in order."""
-        if self.held is not None and (oids := self.held.add(contents)) is not None:
-            return oids
-        await self.directory()
-        return await on_disk(write_loose_objects, self._own_objects, self.object_format, contents)
+        oids = self.held.add(contents)
+        return await self._write_out(contents) if oids is None else oids
 
     async def read(self, oid: ObjectId, kind: ObjectKind) -> bytes:
         """The content of an object. Raises NotFound: there is none of that kind."""
-        own = await on_disk(read_loose, self._own_objects, oid) if self.held is None else self.held.contents.get(oid)
+        own = self.held.contents.get(oid)
+        if own is None and self.scratch is not None:
+            own = await on_disk(self.scratch.read, oid)
         if own is not None:
             found, data = own
         else:
@@ -263,13 +267,14 @@ class GitWorkshop:
 
     def built(self, tip: ObjectId) -> Built | None:
         """The new objects that `tip` leads to, where all that was written is in memory."""
-        return None if self.held is None else self.held.reached(tip) or None
+        return None if self.scratch is not None else self.held.reached(tip) or None
 
     async def pack(self, tip: ObjectId, haves: Sequence[ObjectId]) -> AsyncIterator[bytes]:
         """A thin pack of what is new; git is stopped when the iterator is closed."""
         directory = await self.directory()
+        args = (*_PACK, "--no-reuse-object") if self.scratch is not None and self.scratch.has_packs else _PACK
         process = await self.commands.open(
-            _PACK, git_dir=directory, environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=CONFIG
+            args, git_dir=directory, environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=CONFIG
         )
         async with process:
             process.feed("".join([f"{tip}\n", *(f"^{oid}\n" for oid in haves)]).encode())
@@ -284,15 +289,14 @@ class GitWorkshop:
         """The workshop as a repository, with all that was written; it is made now where it is not there. Raises Overloaded."""
         place = self._take_place()
         await self.show_replica()
-        held, self.held = self.held, None
-        if held is not None:
-            await on_disk(self._make, place, held)
+        if self.scratch is None or self.held.contents:
+            await self._write_out(())
         return place
 
     async def source(self) -> Path:
         """Where workers read: the replica, which they have open and warm, until something may have been written here."""
         self._take_place()
-        if self.held is None or self.held.contents:
+        if self.scratch is not None or self.held.contents:
             return await self.directory()
         await self.show_replica()
         return self._repository
@@ -344,10 +348,18 @@ class GitWorkshop:
             self.place = self.replicas.new_workshop(self.key, self.settings.workshops_max)
         return self.place
 
-    def _make(self, place: Path, held: HeldObjects) -> None:
+    async def _write_out(self, contents: Sequence[Content]) -> list[ObjectId]:
+        """Bring what is held to the disk, and `contents` with it; the ids of these."""
+        if self.scratch is None:
+            self.scratch = ScratchObjects(self._own_objects, self.object_format)
+            await self.show_replica()
+            await on_disk(self._make, self._take_place())
+        held, self.held = self.held, HeldObjects(self.object_format)
+        return await on_disk(self.scratch.write, held.contents, contents) if held.contents or contents else []
+
+    def _make(self, place: Path) -> None:
         shared = [*alternates_of(self._repository), self._repository / "objects"]
         write_skeleton(place, self.object_format, "".join(f"{objects}\n" for objects in shared))
-        write_loose_objects(self._own_objects, self.object_format, held.contents.values())
 
     async def _write(self, kind: ObjectKind, data: bytes) -> ObjectId:
         (oid,) = await self.write_all([(kind, data)])

@@ -306,8 +306,9 @@ def test_a_full_disk_refuses_operations_and_harms_nothing(fragile: Cluster, own:
     ]
     merge = pb.MergeRequest(repository=name, branch=MAIN, revision=conflicting.oid, author=AUTHOR, message="m")
     with full_disks(fragile) as places:
-        for large in (put("large", *[os.urandom(1 << 20)] * 3), put("small", os.urandom(1 << 20))):
-            error = refused(own, name, large, request_key="full")
+        many = [put(f"many/{number}", os.urandom(32_000)) for number in range(50)]
+        for files in ([put("large", *[os.urandom(1 << 20)] * 3)], [put("small", os.urandom(1 << 20))], many):
+            error = refused(own, name, *files, request_key="full")
             assert isinstance(error, Overloaded), error
             assert error.message == "no space left on device"
         with pytest.raises(Overloaded, match="no space left"):

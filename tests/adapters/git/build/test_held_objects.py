@@ -84,6 +84,7 @@ async def at_work(data: Path, object_format: str = "sha1") -> AsyncIterator[Work
     async with site.workshops.open(KEY, object_format) as workshop:
         yield Work(site, workshop)
     await site.workshops.close()
+    await site.workers.close()
     await site.pool.close()
     assert list(site.incoming.iterdir()) == []
 

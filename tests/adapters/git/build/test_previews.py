@@ -233,7 +233,7 @@ async def test_merge_in_a_workshop_leaves_its_trees_there_and_no_commits(site: S
         assert await workshop.merges.relate(site.oids["new"], site.oids["newer"]) is MergeRelation.DIVERGED
         merged = await workshop.merges.merge(site.oids["new"], site.oids["newer"], Favour.NONE)
         assert await loose(workshop) == {"2 tree"}
-        assert git("ls-tree", "-r", "--name-only", merged.tree, path=workshop.place).split() == [
+        assert git("ls-tree", "-r", "--name-only", merged.tree, path=await workshop.directory()).split() == [
             b"a/new",
             b"a/newer",
             b"a/x",
@@ -264,7 +264,7 @@ async def test_steps_go_on_from_trees_of_the_workshop_whoever_wrote_them(site: S
         assert not by_git.conflicts
         assert by_git.tree == (await workshop.merges.merge_trees(long, moved, edited)).tree
         back = (await workshop.merges.merge_trees(newer, third.tree, base)).tree
-        names = git("ls-tree", "-r", "--name-only", back, path=workshop.place).split()
+        names = git("ls-tree", "-r", "--name-only", back, path=await workshop.directory()).split()
         assert names == [b"a/new", b"a/x", b"b/y", b"text"]
 
 

@@ -36,8 +36,9 @@ class Site:
         self.incoming = self.replicas.layout.workshop(KEY, 0).parent
         self.incoming.mkdir(parents=True)
         self.pool = ObjectPool(commands, self.replicas.layout)
+        self.workers = WorkerPool()
         self.workshops = GitWorkshops(
-            self.replicas, self.pool, settings, partial(GitMerges, workers=WorkerPool()), GitPatches
+            self.replicas, self.pool, settings, partial(GitMerges, workers=self.workers), GitPatches
         )
 
     def id_of(self, revision: str) -> ObjectId:

@@ -43,7 +43,7 @@ OF_THE_SYSTEM = {"remove", "replace"}
 """The same, where it is the module `os` that has them: they mean other things too."""
 
 
-SCRATCH = {"loose.py", "patches.py", "archive.py", "unpacker.py"}
+SCRATCH = {"loose.py", "scratch_objects.py", "patches.py", "archive.py", "unpacker.py"}
 """Writes into workshops only: no state of theirs is worth anything, and a start removes them whole."""
 
 
