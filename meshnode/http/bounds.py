@@ -20,6 +20,8 @@ class HttpBounds:
     """How long a push that does not say its length may take to turn out small."""
     piece_bytes: int = 256 << 10
     """Bodies move in pieces of this size: measured best on pipes and gRPC streams alike."""
+    gather_ms: int = 100
+    """How long bytes of a long body wait for more to fill a piece."""
     fetch_request_bytes_max: int = 128 << 20
     """Largest upload-pack request after decompression: a `want` for each of a million references is 50 MB, of sha256 74 MB."""
     command_bytes_max: int = 1_200

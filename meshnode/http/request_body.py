@@ -28,6 +28,8 @@ from meshnode.ports import ResumableBody
 
 _GZIP: Final = frozenset({"gzip", "x-gzip"})
 _GZIP_WINDOW: Final = 16 + zlib.MAX_WBITS
+EAGER_BYTES: Final = 128 << 10
+"""How much of a body is passed on as it comes: most refusals need no more."""
 _SEGMENTS_BYTES: Final = 128 << 10
 """Two of the largest TCP segments: from there on the kernel acknowledges at once by itself."""
 
@@ -52,6 +54,8 @@ class RequestBody(ResumableBody):
         self._is_ended = False
         self._ahead: deque[bytes] = deque()
         """What was read before anybody asked."""
+        self._gathered = bytearray()
+        """The beginning of the next piece; it outlasts a read that is cancelled."""
         self.bytes_received = 0
         """Bytes off the connection, as they came."""
         self.bytes_passed = 0
@@ -111,6 +115,7 @@ class RequestBody(ResumableBody):
     def close(self) -> None:
         """Refuse every later read: the request is answered."""
         self._ahead.clear()
+        self._gathered.clear()
         if self.failure is None:
             self.failure = InvalidRequest("the request is over")
 
@@ -140,7 +145,31 @@ class RequestBody(ResumableBody):
             raise Refused(413, "the compressed body grows too much")
 
     async def _receive(self) -> bytes:
-        """The next bytes off the connection, b"" at the end."""
+        """The next bytes off the connection, b"" at the end; of a long body a whole piece, or what comes in `gather_ms`.
+
+        A network brings a few kilobytes at a time, and each piece costs a write to git and a message to every replica.
+        """
+        gathered, piece_bytes = self._gathered, self._bounds.piece_bytes
+        if not gathered:
+            is_long = self.bytes_received > EAGER_BYTES
+            piece = await self._receive_some()
+            if not is_long or len(piece) >= piece_bytes or is_read(self._request):
+                return piece
+            gathered += piece
+        try:
+            async with asyncio.timeout(self._bounds.gather_ms / 1_000):
+                while len(gathered) < piece_bytes and (piece := await self._request.content.read(piece_bytes)):
+                    self.bytes_received += len(piece)
+                    gathered += piece
+        except TimeoutError:
+            pass
+        except _BROKEN as error:
+            raise _broken() from error
+        piece = bytes(gathered)
+        gathered.clear()
+        return piece
+
+    async def _receive_some(self) -> bytes:
         await self._send_continue()
         try:
             reading = self._request.content.read(self._bounds.held_bytes)
@@ -154,7 +183,7 @@ class RequestBody(ResumableBody):
         except TimeoutError as error:
             raise Refused(408, "the request's body stalled") from error
         except _BROKEN as error:
-            raise Refused(400, "the request's body broke off or is malformed") from error
+            raise _broken() from error
         self.bytes_received += len(piece)
         return piece
 
@@ -190,6 +219,10 @@ async def discard(request: web.BaseRequest, bounds: HttpBounds) -> bool:
 def is_read(request: web.BaseRequest) -> bool:
     """Whether all of the body has come."""
     return request.content.is_eof()
+
+
+def _broken() -> Refused:
+    return Refused(400, "the request's body broke off or is malformed")
 
 
 def _acknowledge_now(request: web.BaseRequest) -> None:
