@@ -95,10 +95,12 @@ class Queries:
         expected: Collection[int] = _OK,
         environment: Mapping[str, str] = _NOTHING,
         niceness: int = 0,
+        is_bulk: bool = False,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """The output in chunks of at most 256 KiB, of a process that runs from here on.
 
         `niceness` (0 to 19): it stands back that far where it takes longer than usual (`git/process/priority.py`).
+        `is_bulk`: few chunks matter more than early ones.
         A failure comes after what git wrote before it. Raises as `run`.
         """
         path = self._layout.repository(key)
@@ -113,7 +115,7 @@ class Queries:
         )
 
         async def chunks() -> AsyncGenerator[bytes, None]:
-            while chunk := await process.read(CHUNK_BYTES):
+            while chunk := await (process.read_bulk if is_bulk else process.read)(CHUNK_BYTES):
                 yield chunk
             returncode = await process.wait()
             if returncode not in expected or has_unread(process.stderr_tail):
@@ -136,6 +138,7 @@ class Queries:
         expected: Collection[int] = _OK,
         environment: Mapping[str, str] = _NOTHING,
         niceness: int = 0,
+        is_bulk: bool = False,
     ) -> AsyncGenerator[bytes, None]:
         """The output as of `running`, of a process that begins when the first of it is wanted."""
         async with self.running(
@@ -148,6 +151,7 @@ class Queries:
             expected=expected,
             environment=environment,
             niceness=niceness,
+            is_bulk=is_bulk,
         ) as chunks:
             async for chunk in chunks:
                 yield chunk

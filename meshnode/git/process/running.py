@@ -42,6 +42,8 @@ _LAST_READS: Final = 3
 _LINGER_S: Final = 0.002
 """How long to let output gather: at 128 MB/s, as fast as git sends packs, a chunk of 256 KiB fills in this time; the
 pipe holds four of them."""
+_LINGERS_MAX: Final = 15
+"""What git deflates comes at a tenth of that rate or less."""
 _CHILDREN_S: Final = 0.1
 """When a limit of memory is given to the processes that git has started."""
 _DRAIN_S: Final = 0.003
@@ -220,16 +222,19 @@ class GitProcess:
         return b""
 
     async def read_bulk(self, max_bytes: int = 262_144) -> bytes:
-        """As `read`, but give the process 2 ms to write more: fewer, larger chunks of a long stream.
+        """As `read`, but give the process some 30 ms to fill a chunk: fewer, larger chunks of a long stream.
 
-        Git writes packs in pieces of 8 KiB; handed on one by one they would cost more than the pack.
+        Git writes packs and archives in pieces of 8 or 16 KiB; handed on one by one they would cost more than their making.
         """
         data = await self.read(max_bytes)
-        if data and len(data) < max_bytes and self._stdout_fd >= 0:
+        for _ in range(_LINGERS_MAX):
+            if not data or len(data) == max_bytes or self._exited.done():
+                break
             await asyncio.sleep(_LINGER_S)
+            if self._stdout_fd < 0:
+                break
             with contextlib.suppress(BlockingIOError):
-                if self._stdout_fd >= 0:
-                    data += os.read(self._stdout_fd, max_bytes - len(data))
+                data += os.read(self._stdout_fd, max_bytes - len(data))
         return data
 
     async def wait(self) -> int:

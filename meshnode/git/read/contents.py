@@ -46,6 +46,7 @@ class GitContents:
             ["archive", f"--format={archive_format.value}", f"--prefix={prefix}", treeish, "--", *_literal(paths)],
             what="make an archive",
             deadline_ms=ARCHIVE_MS,
+            is_bulk=True,
         )
         async with aclosing(chunks):
             async for chunk in chunks:
@@ -81,6 +82,7 @@ class GitContents:
             ["pack-objects", "--revs", "--thin", "--stdout", "--delta-base-offset", "-q"],
             what="make a bundle",
             deadline_ms=ARCHIVE_MS,
+            is_bulk=True,
             stdin=wanted,
             config=WITHOUT_GRAPH,
             niceness=niceness,

@@ -226,7 +226,7 @@ class GitPackStore:
                 await process.wait()
                 raise _broken(process.stderr_tail) from error
             await process.close_stdin()
-            while chunk := await process.read():
+            while chunk := await process.read_bulk():
                 yield chunk
             if await process.wait() != 0:
                 raise _broken(process.stderr_tail)

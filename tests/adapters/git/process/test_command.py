@@ -365,6 +365,16 @@ def test_conversation_goes_back_and_forth(run: Run) -> None:
     run(scenario())
 
 
+def test_bulk_reading_keeps_nothing_back_of_a_process_that_pauses(run: Run) -> None:
+    async def scenario() -> None:
+        async with opened("cat") as process:
+            await process.write(b"progress\n")
+            assert await process.read_bulk() == b"progress\n"
+            assert process.returncode is None
+
+    run(scenario())
+
+
 def test_bulk_reading_gathers_small_writes_and_loses_nothing(run: Run) -> None:
     async def scenario() -> None:
         async with opened("i=0; while [ $i -lt 3000 ]; do echo $i; i=$((i+1)); done", stdin=False) as process:
