@@ -4,17 +4,23 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Iterator
+from contextlib import closing
 from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pygit2
 
 from tests.bench.clients import seconds_of_git
 from tests.bench.least_server import running_least_server
-from tests.bench.measure import Row, interleave
+from tests.bench.measure import Row, interleave, processor_s
+from tests.bench.push_load import TYPE
 from tests.bench.run import Bench
+from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
 from tests.e2e.cluster import git, list_refs
 from tests.e2e.history import Shape, make_repository
+from tests.e2e.raw import ZERO, pkt
 
 TINY = Shape(commits=4, branches=0, tags=0, files=4, seed=11)
 MANY_REFS = Shape(commits=4_000, branches=1_600, tags=70, files=400, seed=12)
@@ -22,13 +28,16 @@ MANY_REFS = Shape(commits=4_000, branches=1_600, tags=70, files=400, seed=12)
 LARGE = Shape(commits=6_000, branches=100, tags=50, files=2_000, noise_bytes=7_000, seed=13)
 """A pack of about 48 MB."""
 LARGE_QUICK = Shape(commits=500, branches=10, tags=5, files=200, noise_bytes=7_000, seed=13)
+TRICKLE_BYTES = 2_896
+"""Two TCP segments; each millisecond, they are some 20 Mbit/s."""
 
 
 def measure(bench: Bench) -> None:
-    """A tiny repository, one of many references, one large push."""
+    """A tiny repository, one of many references, one large push, one over a slow link."""
     _small(bench, "tiny", TINY, aim="at most 1.5x, then 1.0x")
     _small(bench, "1,700 references", MANY_REFS, aim="at most 1.0x")
     _large(bench)
+    _trickled(bench)
 
 
 def _small(bench: Bench, title: str, shape: Shape, *, aim: str) -> None:
@@ -87,6 +96,32 @@ def _large(bench: Bench) -> None:
     bench.table.add(Row(f"large push, {pack_bytes / 1e6:.0f} MB pack", ours, other, "at most 1.1x"))
     bench.table.add(Row("the same against a server that checks each object, as we do", ours, checking, "told"))
     bench.table.add(Row("git's check of that pack and two synced copies, and nothing else", least, other, "told"))
+
+
+def _trickled(bench: Bench) -> None:
+    """Processor time of all nodes for a push that comes as over a slow link, against the same at once."""
+    cluster, size_bytes = bench.cluster, (1 if bench.is_quick else 20) << 20
+    pids = [cluster.pid(node) for node in cluster.numbers]
+
+    def push(piece_bytes: int, number: int) -> float:
+        tree = make_tree({"file": (file := make_file(os.urandom(size_bytes)))})
+        commit = make_commit(None, "large", tree)
+        body = pkt(f"{ZERO} {commit.oid} refs/heads/main\0 report-status") + b"0000" + make_pack([file, tree, commit])
+
+        def pieces() -> Iterator[bytes]:
+            for start in range(0, len(body), piece_bytes):
+                yield body[start : start + piece_bytes]
+                time.sleep(0.001)
+
+        before, target = processor_s(pids), f"/bench/trickled-{piece_bytes}-{number}.git/git-receive-pack"
+        with closing(HTTPConnection("127.0.0.1", cluster.http_port(1), timeout=120)) as connection:
+            connection.request("POST", target, pieces(), {"Content-Type": TYPE, "Content-Length": str(len(body))})
+            assert b"ok refs/heads/main" in connection.getresponse().read()
+        return processor_s(pids) - before
+
+    ways = {"at 20 Mbit/s": partial(push, TRICKLE_BYTES), "at once": partial(push, size_bytes)}
+    slow, quick = interleave(ways, rounds=bench.rounds(5))
+    bench.table.add(Row(f"processor time for a push of {size_bytes >> 20} MiB over a slow link", slow, quick, "told"))
 
 
 def new_commit(repository: Path, message: str) -> str:
