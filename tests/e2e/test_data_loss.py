@@ -114,6 +114,8 @@ def test_with_all_copies_lost_repositories_begin_empty_and_are_restored_pushed_t
     fork, gone, tip = "team/fork", "team/gone", git("rev-parse", "HEAD", cwd=work).stdout.strip()
     git("push", "--quiet", cluster.url(1, NAME), "main", cwd=work)
     cluster.meshnode("repo", "fork", NAME, fork)
+    cluster.meshnode("repo", "config", fork, "set", "receive.denyDeletes=true")
+    config = cluster.meshnode("repo", "config", fork).stdout
     cluster.meshnode("repo", "create", gone, "--object-format", "sha256")
     cluster.meshnode("backup", "create", str(tmp_path / "backups"))
     for name in (NAME, fork, gone):
@@ -131,6 +133,7 @@ def test_with_all_copies_lost_repositories_begin_empty_and_are_restored_pushed_t
         cluster.meshnode("repo", "accept-data-loss", name, "--node", "n2", "--empty", "--yes")
         cluster.wait_consistent(name)
         assert list_refs(cluster.url(3, name)) == {}
+    assert cluster.meshnode("repo", "config", fork).stdout == config
     git("push", "--quiet", cluster.url(1, fork), "main", cwd=work)
     cluster.meshnode("restore", str(tmp_path / "backups"), NAME, "--replace")
     cluster.meshnode("repo", "delete", gone, "--purge", "--yes")

@@ -355,3 +355,19 @@ def test_a_death_while_the_empty_replica_is_made_is_mended_by_asking_again(step:
         assert (await cluster.set_ref("n2", NAME, D)).generation == 7
 
     play(story)
+
+
+def test_a_copy_that_was_offline_follows_a_repository_that_began_empty() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        for node in ("n1", "n2"):
+            await cluster.crash(node)
+            cluster.nodes[NodeId(node)].disk.replicas.clear()
+        for node in ("n1", "n2"):
+            await cluster.restart(node)
+        await cluster.clock.sleep(30_000)
+        await accept(cluster, "n1", is_empty=True)
+        await cluster.restart("n3")
+        await cluster.wait_until_consistent(NAME)
+        assert await cluster.read("n3", NAME) is None
+
+    play(story)
