@@ -227,6 +227,8 @@ class GitProcess:
         Git writes packs and archives in pieces of 8 or 16 KiB; handed on one by one they would cost more than their making.
         """
         data = await self.read(max_bytes)
+        if self._stdout_fd < 0 or fcntl.fcntl(self._stdout_fd, fcntl.F_GETPIPE_SZ) < max_bytes:
+            return data  # as beyond the user's share of pipe memory: git would stand still meanwhile
         for _ in range(_LINGERS_MAX):
             if not data or len(data) == max_bytes or self._exited.done():
                 break

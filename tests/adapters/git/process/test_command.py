@@ -375,6 +375,15 @@ def test_bulk_reading_keeps_nothing_back_of_a_process_that_pauses(run: Run) -> N
     run(scenario())
 
 
+def test_bulk_reading_does_not_hold_up_a_process_whose_pipe_is_small(run: Run) -> None:
+    async def scenario() -> None:
+        script = shell("head -c 4000000 /dev/zero")
+        async with await GitCommands().open(script, git_dir=None, deadline_ms=30_000, is_bulk=False) as process:
+            assert 0 < len(await process.read_bulk(2 << 20)) <= 16 * os.sysconf("SC_PAGE_SIZE")  # one pipe's worth
+
+    run(scenario())
+
+
 def test_bulk_reading_gathers_small_writes_and_loses_nothing(run: Run) -> None:
     async def scenario() -> None:
         async with opened("i=0; while [ $i -lt 3000 ]; do echo $i; i=$((i+1)); done", stdin=False) as process:
