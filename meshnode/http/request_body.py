@@ -115,7 +115,6 @@ class RequestBody(ResumableBody):
     def close(self) -> None:
         """Refuse every later read: the request is answered."""
         self._ahead.clear()
-        self._gathered.clear()
         if self.failure is None:
             self.failure = InvalidRequest("the request is over")
 

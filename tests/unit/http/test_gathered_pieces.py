@@ -8,6 +8,7 @@ import pytest
 from aiohttp import StreamReader
 from aiohttp.test_utils import make_mocked_request
 
+from meshnode.base.errors import InvalidRequest
 from meshnode.http.bounds import HttpBounds
 from meshnode.http.request_body import EAGER_BYTES, RequestBody
 from meshnode.http.status import Refused
@@ -76,3 +77,13 @@ async def test_a_body_that_breaks_off_amid_a_piece_has_no_end():
     for attempt in (reading, upload.rest()):
         with pytest.raises(Refused, match="broke off"):
             await within(attempt)
+
+
+async def test_a_body_that_is_closed_amid_a_piece_has_no_end():
+    upload = await Upload(gather_ms=NEVER_MS).begin()
+    reading = asyncio.ensure_future(upload.rest())
+    await upload.send(b"half")
+    upload.body.close()
+    upload.connection.feed_eof()
+    with pytest.raises(InvalidRequest, match="is over"):
+        await within(reading)
