@@ -5,19 +5,17 @@ They are deflated quickly and never synced: what is worth keeping leaves a works
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from meshnode.base.errors import Corrupt
 from meshnode.base.ids import ObjectId
 from meshnode.git.build.held_objects import Content
 from meshnode.git.build.loose import id_of, read_loose, write_loose
-from meshnode.git.replica.deflating import deflate
-from meshnode.git.replica.pack_format import format_entry_header
-from meshnode.git.replica.pack_parser import CODES
+from meshnode.git.replica.journal import HASH_BYTES
+from meshnode.git.replica.pack_parser import format_entry
 from meshnode.git.replica.pack_writer import write_pack
+from meshnode.git.replica.packs import open_pack
 from meshnode.ports import ObjectKind
 
 PACKED_MIN: Final = 32
@@ -26,22 +24,14 @@ PACKED_BYTES_MAX: Final = 32 << 10
 """A longer object is worth a file."""
 
 
-class _Packed(NamedTuple):
-    """Where an object's deflated content lies."""
-
-    kind: ObjectKind
-    pack: Path
-    start: int
-    end: int
-
-
 class ScratchObjects:
     """One directory of objects. Its methods wait for the disk, one at a time, and raise OSError."""
 
     def __init__(self, directory: Path, object_format: str) -> None:
         self._directory = directory
         self._object_format = object_format
-        self._packed: dict[ObjectId, _Packed] = {}
+        self._packed: dict[ObjectId, Path] = {}
+        """The pack of each object that is in one."""
 
     @property
     def has_packs(self) -> bool:
@@ -63,25 +53,18 @@ class ScratchObjects:
 
     def read(self, oid: ObjectId) -> Content | None:
         """An object that was written here, also by git; None for another. Raises Corrupt."""
-        found = self._packed.get(oid)
-        if found is None:
+        path = self._packed.get(oid)
+        if path is None:
             return read_loose(self._directory, oid)
-        with found.pack.open("rb") as file:
-            file.seek(found.start)
-            try:
-                return found.kind, zlib.decompress(file.read(found.end - found.start))
-            except zlib.error as error:
-                raise Corrupt("packed object is damaged", oid=oid) from error
+        with open_pack(path, path.with_suffix(".idx"), HASH_BYTES[self._object_format]) as pack:
+            data = pack.read(oid, bytes_max=PACKED_BYTES_MAX)
+            return ObjectKind(pack.kind_of(oid)), data
 
     def _write_pack(self, contents: Mapping[ObjectId, Content]) -> None:
-        headers = {oid: format_entry_header(CODES[kind.value], len(data)) for oid, (kind, data) in contents.items()}
-        entries = {oid: headers[oid] + deflate(data) for oid, (_, data) in contents.items()}
+        entries = {oid: format_entry(kind.value, data) for oid, (kind, data) in contents.items()}
         pack = write_pack(entries, self._object_format)
         path = self._directory / "pack" / f"pack-{pack.fix.pack_id}.pack"
         path.parent.mkdir(exist_ok=True)
         path.write_bytes(pack.data)
         path.with_suffix(".idx").write_bytes(pack.index)
-        at = len(pack.fix.header)
-        for oid, entry in entries.items():
-            self._packed[oid] = _Packed(contents[oid][0], path, at + len(headers[oid]), at + len(entry))
-            at += len(entry)
+        self._packed |= dict.fromkeys(contents, path)

@@ -43,7 +43,7 @@ _STORED_BYTES_MAX: Final = 512
 _STORED: Final = Struct("<3sHh")
 _STORED_BEGINNING: Final = b"\x78\x01\x01"
 """A zlib stream, and its only block, which is not deflated (RFC 1950, RFC 1951)."""
-CODES: Final = {kind: code for code, kind in KINDS.items()}
+_CODES: Final = {kind: code for code, kind in KINDS.items()}
 
 
 @struct()
@@ -243,7 +243,7 @@ class SmallPack:
 
 def format_entry(kind: str, content: bytes, *, is_thorough: bool = False) -> bytes:
     """An object as a pack holds it, whole; `is_thorough` as of `deflate`."""
-    header = format_entry_header(CODES[kind], len(content))
+    header = format_entry_header(_CODES[kind], len(content))
     if kind == "tree" and len(content) <= _STORED_BYTES_MAX:
         return b"".join(
             [header, _STORED.pack(_STORED_BEGINNING, len(content), ~len(content)), content, _adler(content)]

@@ -44,10 +44,13 @@ async def test_similar_files_leave_as_deltas_and_deflated_as_by_git(tmp_path):
         assert len(pack) < 1.1 * len(git("pack-objects", *options, path=work.site.path, stdin=f"{tip}\n".encode()))
 
 
-def test_a_pack_that_was_cut_short_is_damage(tmp_path):
+def test_an_entry_that_was_cut_short_or_changed_is_damage(tmp_path):
     scratch = ScratchObjects(tmp_path, "sha1")
     *_, last = scratch.write({}, [(ObjectKind.BLOB, b"%d" % number) for number in range(PACKED_MIN)])
     (path,) = tmp_path.glob("pack/*.pack")
-    path.write_bytes(path.read_bytes()[:-25])
-    with pytest.raises(Corrupt):
-        scratch.read(last)
+    whole = path.read_bytes()
+    flipped = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in range(-24, -20)]  # in its checksum
+    for damaged in (whole[:-28], *flipped):
+        path.write_bytes(damaged)
+        with pytest.raises(Corrupt):
+            scratch.read(last)
