@@ -243,7 +243,7 @@ async def _bundle_of(path: Path, references: Any, object_format: str) -> AsyncIt
     yield f"{signature}{lines}\n".encode("utf-8", "surrogateescape")
     args = ["pack-objects", "--revs", "--all", "--stdout", "--delta-base-offset", "-q"]
     async with await GitCommands().open(args, git_dir=path, deadline_ms=GIT_MS, stdin=False) as process:
-        while chunk := await process.read(CHUNK_BYTES):
+        while chunk := await process.read_bulk(CHUNK_BYTES):
             yield chunk
         if await process.wait() != 0:
             raise Corrupt("git cannot pack what was restored", detail=process.stderr_tail[-300:])

@@ -262,7 +262,7 @@ class GitIngest:
         async with process:
             known = [oid for oid in await self._reference_ids() if not oid.startswith(SYMBOLIC)]
             process.feed("".join([f"{oid}\n" for oid in tips] + [f"^{oid}\n" for oid in known]).encode())
-            while chunk := await process.read(CHUNK_BYTES):
+            while chunk := await process.read_bulk(CHUNK_BYTES):
                 yield chunk
             if await process.wait() != 0:
                 raise Corrupt("git cannot pack what came", detail=process.stderr_tail[-300:])
