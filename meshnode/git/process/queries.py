@@ -29,8 +29,8 @@ PLAIN: Final[Mapping[str, str]] = MappingProxyType(
 )
 """Objects as they are: replace references and grafts are a client's private view, and differ from replica to replica;
 this machine's attributes are not the repository's."""
-WITHOUT_GRAPH: Final = ("core.commitGraph=false",)
-"""For packs that become copies of a repository: by a damaged commit graph git leaves history out, and says nothing."""
+FROM_OBJECTS_ALONE: Final = ("core.commitGraph=false", "pack.useBitmaps=false")
+"""For packs that become copies of a repository: by a damaged commit graph or bitmap git leaves objects out, and says nothing."""
 CHUNK_BYTES: Final = 256 << 10
 _OK: Final = frozenset({0})
 _NOTHING: Final[Mapping[str, str]] = MappingProxyType({})

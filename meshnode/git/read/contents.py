@@ -19,7 +19,7 @@ from meshnode.base.ids import ObjectId, RefName
 from meshnode.base.paths import TreePath
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
-from meshnode.git.process.queries import WITHOUT_GRAPH, Queries
+from meshnode.git.process.queries import FROM_OBJECTS_ALONE, Queries
 from meshnode.git.read.grep_output import GrepOutput
 from meshnode.git.read.lone_pack import open_lone_pack, read_pack
 from meshnode.ports import ArchiveFormat, ContentMatch, ContentSearch, ObjectCounts, TreeFile
@@ -84,7 +84,7 @@ class GitContents:
             deadline_ms=ARCHIVE_MS,
             is_bulk=True,
             stdin=wanted,
-            config=WITHOUT_GRAPH,
+            config=FROM_OBJECTS_ALONE,
             niceness=niceness,
         )
         async with aclosing(chunks):

@@ -17,7 +17,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import disk_full, on_disk
 from meshnode.git.process.failure import has_unread, lacks_space
-from meshnode.git.process.queries import WITHOUT_GRAPH
+from meshnode.git.process.queries import FROM_OBJECTS_ALONE
 from meshnode.git.protocol.advertisement import resolve
 from meshnode.git.replica.connectivity import REFERENCES_MIN, Connectivity
 from meshnode.git.replica.delta_search import WINDOW
@@ -216,7 +216,7 @@ class GitPackStore:
             git_dir=self._replicas.layout.repository(key),
             environment=_PLAIN,
             deadline_ms=PACK_DEADLINE_MS,
-            config=WITHOUT_GRAPH,
+            config=FROM_OBJECTS_ALONE,
         )
         async with process:
             lines = [f"{oid}\n" for oid in wants] + [f"^{oid}\n" for oid in haves if oid not in unknown]

@@ -142,3 +142,16 @@ async def test_bundles_and_packs_for_repair_are_whole_beside_a_damaged_graph(git
     whole = await made()
     harm_graph(git_disk.repository(KEY), harm)
     assert await made() == whole
+
+
+async def test_a_bundle_is_whole_beside_a_damaged_bitmap_whatever_git_is_told_otherwise(git_disk):
+    """A sidecar's git uses the bitmaps that it finds."""
+    await with_graph(git_disk)
+    git("repack", "-adb", git_dir=git_disk.repository(KEY))
+    (path,) = git_disk.repository(KEY).glob("objects/pack/*.bitmap")
+    data, all_nine = path.read_bytes(), (0x1FF).to_bytes(8)
+    assert all_nine in data
+    path.unlink()
+    path.write_bytes(data.replace(all_nine, (0xFF).to_bytes(8)))
+    chunks = GitContents(queries(git_disk)).bundle(KEY, [(MAIN, git_disk.objects.third)], [], "sha1")
+    assert b"PACK\0\0\0\2\0\0\0\x09" in b"".join([chunk async for chunk in chunks])
