@@ -53,6 +53,12 @@ class ReplicaDescription:
     prepared: tuple[RoundId, ...] | None = None
     """Rounds in the journal, voted for and neither committed nor aborted; None: not looked at."""
 
+    @property
+    def is_damaged(self) -> bool:
+        """Whether another copy may be better. With "error in" git complains of what an object says, which is so in every copy."""
+        is_edited = self.digest_on_disk not in (None, self.refs_digest)
+        return is_edited or any(not problem.startswith("error in ") for problem in self.problems)
+
 
 @dataclass(frozen=True, slots=True)
 class MissedRounds:

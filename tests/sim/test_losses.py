@@ -371,3 +371,14 @@ def test_a_copy_that_was_offline_follows_a_repository_that_began_empty() -> None
         assert await cluster.read("n3", NAME) is None
 
     play(story)
+
+
+def test_a_flaw_of_the_history_which_every_copy_has_is_no_reason_to_give_up_writes() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        key = await key_of(cluster)
+        for node in cluster.nodes.values():
+            node.disk.replicas[key].problems.append(f"error in commit {A}: missingEmail: invalid author line")
+        with pytest.raises(InvalidRequest, match="n1 is consistent and answers"):
+            await accept(cluster, "n2")
+
+    play(story)

@@ -37,8 +37,6 @@ log = logging.getLogger("meshnode.engine")
 
 RETRY_MS: Final = (250, 500, 1_000, 2_000, 5_000, 10_000)
 """Pauses after tries that the catalog or the disk was in the way of, or that found nobody else believed in."""
-_OLD_SINS: Final = "error in "
-"""How git begins to complain of what an object says; every replica has it so."""
 _LOOK_MS: Final = 250
 """Time between two looks whether a repair has ended."""
 
@@ -175,6 +173,4 @@ class DamagedReplicas:
 def is_whole(account: ReplicaDescription, record: Record) -> bool:
     """Whether a replica that has read all of its files has what the record says, or will have it from its journal."""
     has_record = account.generation >= record.generation or record.round_id in (account.prepared or ())
-    is_edited = account.digest_on_disk not in (None, account.refs_digest)
-    damage = [problem for problem in account.problems if not problem.startswith(_OLD_SINS)]
-    return has_record and not is_edited and not damage
+    return has_record and not account.is_damaged

@@ -292,11 +292,10 @@ def _description_of(copy: AsideCopy, node: NodeId) -> ReplicaDescription:
 def _condition(account: ReplicaDescription | str | None, record: Record) -> ReplicaCondition:
     if isinstance(account, str):
         return ReplicaCondition.SILENT
-    if account is None or account.problems or account.generation < record.generation:
+    if account is None or account.is_damaged or account.generation < record.generation:
         return ReplicaCondition.UNFIT
     is_other = account.generation == record.generation and account.refs_digest != record.refs_digest
-    is_edited = account.digest_on_disk not in (None, account.refs_digest)
-    return ReplicaCondition.UNFIT if is_other or is_edited else ReplicaCondition.SOUND
+    return ReplicaCondition.UNFIT if is_other else ReplicaCondition.SOUND
 
 
 def _trouble(account: ReplicaDescription | str | None) -> str:
