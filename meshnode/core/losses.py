@@ -5,7 +5,8 @@
 
 Rule: the generation still only grows (I4), so every replica that knows something of the old line is behind the new
 one and is filled from it; the new round is in no journal and no history, so nothing of the old line connects to it.
-Nobody is believed in until the chosen replica has taken the new position and rejoins by the usual compare-and-set.
+Nobody is believed in until the chosen replica has taken the new position and rejoins by the usual compare-and-set; where it
+does not vote, until a replica was filled from it.
 
 Source: docs/adr/0010-accepting-data-loss.md.
 """
@@ -40,7 +41,7 @@ def obstacle_to_loss(
     online: Collection[NodeId],
 ) -> str:
     """Why nothing may be given up yet, "" where it may. A replica that may still be the truth comes first."""
-    if chosen not in partition.replicas:
+    if chosen not in partition.members:
         return f"{chosen} is no replica of this repository's partition"
     for node in consistent_nodes(record, partition):
         condition = conditions.get(node, ReplicaCondition.SILENT)
@@ -48,6 +49,14 @@ def obstacle_to_loss(
             return f"{node} is consistent and answers: nothing has to be given up, repair brings the others along"
         if condition is ReplicaCondition.SILENT and node in online:
             return f"{node} is believed in and online but did not answer: reach it, or stop it for good, first"
+    for node in partition.non_voters:
+        condition = conditions.get(node, ReplicaCondition.SILENT)
+        if condition is ReplicaCondition.SOUND:
+            return (
+                f"{node} does not vote but has every write: nothing has to be given up, repair fills replicas from it"
+            )
+        if condition is ReplicaCondition.SILENT and node in online:
+            return f"{node} is online but did not answer, and may have every write: reach it, or stop it, first"
     return ""
 
 

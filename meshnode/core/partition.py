@@ -51,6 +51,11 @@ class Partition:
         """Everyone who keeps a copy: replicas, then joining, then read replicas."""
         return self.accountable + tuple(node for node in self.read_replicas if node not in self.accountable)
 
+    @property
+    def non_voters(self) -> tuple[NodeId, ...]:
+        """Members that no record believes in, whatever they have: joining, then read replicas."""
+        return self.members[len(self.replicas) :]
+
 
 def encode_partition(partition: Partition) -> bytes:
     """The partition as JSON."""

@@ -43,7 +43,7 @@ class RepairStep(Enum):
     FETCH = "fetch"
     """Catch up, or a full sync where the peer's history does not connect."""
     WAIT = "wait"
-    """No consistent peer can be asked just now."""
+    """No consistent peer can be asked just now; a member that does not vote may still help."""
 
 
 @dataclass(frozen=True, slots=True)

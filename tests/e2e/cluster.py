@@ -235,7 +235,7 @@ class Cluster:
         shown = self.repository(name)
         replicas = shown["replicas"]
         return (
-            len(replicas) == min(self.nodes, 3)
+            sum(not replica["read_replica"] for replica in replicas) == min(self.nodes, 3)
             and int(shown["generation"]) >= generation
             and all(
                 replica["consistent"] and int(replica["generation"]) == int(shown["generation"]) for replica in replicas

@@ -142,3 +142,33 @@ def test_with_all_copies_lost_repositories_begin_empty_and_are_restored_pushed_t
         assert list_refs(cluster.url(3, name))["HEAD"] == tip
         assert cluster.meshnode("repo", "scrub", name, check=False).returncode == 0
     assert cluster.json("repo", "list", "--unhealthy") == []
+
+
+def test_a_read_replica_with_the_last_copies_fills_the_replicas_and_is_chosen_where_it_missed_a_write(
+    work: Path, tmp_path: Path
+) -> None:
+    fork, tip = "team/fork", git("rev-parse", "HEAD", cwd=work).stdout.strip()
+    with running_cluster(tmp_path / "mesh", nodes=4) as cluster:
+        git("push", "--quiet", cluster.url(1, NAME), "main", cwd=work)
+        cluster.meshnode("repo", "fork", NAME, fork)
+        (chosen,) = cluster.json("repo", "add-read-replicas", NAME, "1")["read_replicas"]
+        reader = int(chosen[1:])
+        voters = [node for node in cluster.numbers if node != reader]
+        for name in (NAME, fork):
+            cluster.wait_consistent(name)
+        cluster.kill_at_rest(reader)
+        commit(work, "lost")
+        git("push", "--quiet", cluster.url(voters[0], fork), "main", cwd=work)
+        for node in voters:
+            cluster.kill_at_rest(node)
+            for path in cluster.node_path(node).glob("repositories/*/*"):
+                shutil.rmtree(path)
+        cluster.up()
+
+        done = cluster.meshnode("repo", "accept-data-loss", fork, "--node", chosen, "--yes").stdout
+        assert "1 published writes" in done
+        for name in (NAME, fork):
+            cluster.wait_consistent(name)
+            assert cluster.json("repo", "verify", name)["ok"]
+            assert {list_refs(cluster.url(node, name))["refs/heads/main"] for node in cluster.numbers} == {tip}
+            git("push", "--quiet", cluster.url(reader, name), "main", cwd=work)

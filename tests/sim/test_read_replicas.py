@@ -367,26 +367,3 @@ def test_what_was_deleted_while_a_node_was_out_of_the_partition_goes_when_it_is_
         assert key not in copy or copy[key].state.is_deleted
 
     play(story, rebalance=replace(MOVES, drop_after_ms=600_000))
-
-
-def test_nothing_begins_empty_until_a_read_replica_with_a_copy_is_stopped() -> None:
-    async def story(cluster: MemoryCluster) -> None:
-        await cluster.set_ref("n1", NAME, oid(1))
-        await want(cluster, None, "n4")
-        await until_has(cluster, "n4", oid(1))
-        for node in ("n1", "n2", "n3"):
-            await cluster.crash(node)
-            cluster.nodes[NodeId(node)].disk.replicas.clear()
-        for node in ("n1", "n2", "n3"):
-            await cluster.restart(node)
-        with pytest.raises(InvalidRequest, match="n4 has a copy"):
-            await cluster.engine("n1").losses.accept_loss(RepositoryName(NAME), actor="app:operator", is_empty=True)
-        await cluster.crash("n4")
-        await cluster.clock.sleep(30_000)
-        await cluster.engine("n1").losses.accept_loss(RepositoryName(NAME), actor="app:operator", is_empty=True)
-        await cluster.restart("n4")
-        await cluster.wait_until_consistent(NAME)
-        await cluster.set_ref("n1", NAME, oid(2))
-        await until_has(cluster, "n4", oid(2))
-
-    play(story)

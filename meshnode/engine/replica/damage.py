@@ -7,7 +7,8 @@
                --> filled anew
 
 Rule: the last replica that can serve is never taken away. Whoever lists itself names, in the compare-and-set, a record that
-believes in another replica; and that one has just found itself sound, so no two can go on the word of each other.
+believes in another replica; and that one has just found itself sound, so no two can go on the word of each other. Where there is none, a sound non-voter
+will do, which no record can vouch for: should it fail, and nobody be believed in, repair puts the damaged copy back.
 """
 
 from __future__ import annotations
@@ -108,15 +109,21 @@ class DamagedReplicas:
             self.activity.note_damaged(key, reason)
             return await self._replace(key, reason)
         others = [node for node in consistent_nodes(at.record, at.partition) if node != self.site.own]
-        if await self._can_answer(key, at):
+        can_answer = await self._can_answer(key, at)
+        if can_answer:
             self.activity.note_trouble(key, Trouble.DAMAGED, reason, is_serving=True)
             others = await self._sound_ones(key, at.record, others)
-            if not others:
-                log.error("last_replica_damaged", extra={"repository": key.repository, "reason": reason})
-                await self.replicas.disk.store.mend(key)
-                return Removal(is_out=False)
+        else:
+            self.activity.note_damaged(key, reason)
+        non_voters = () if others else await self.repairer.sources.proven(at.record, at.partition)
+        if not others and not await self._sound_ones(key, at.record, non_voters):
+            if not can_answer:
+                return None
+            log.error("last_replica_damaged", extra={"repository": key.repository, "reason": reason})
+            await self.replicas.disk.store.mend(key)
+            return Removal(is_out=False)
         self.activity.note_damaged(key, reason)
-        if not others or not await self.repairer.exclude(key, reason, resting_on=others):
+        if not await self.repairer.exclude(key, reason, resting_on=others or None):
             return None
         return await self._replace(key, reason)
 

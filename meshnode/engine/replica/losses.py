@@ -28,7 +28,7 @@ from meshnode.core.losses import (
     obstacle_to_loss,
     record_after_loss,
 )
-from meshnode.core.record import Record, consistent_nodes, encode_record
+from meshnode.core.record import Record, consistent_nodes, encode_record, is_on_line
 from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round, unshared_round_id
 from meshnode.engine.ground.records import RecordAt, Records, listing_mark
@@ -103,11 +103,15 @@ class DataLosses:
         if record is None:
             raise NotFound("the repository has no record", repository=key.repository)
         believed = consistent_nodes(record, at.partition)
-        nodes = at.partition.members
+        nodes, non_voters = at.partition.members, at.partition.non_voters
         async with asyncio.TaskGroup() as group:
-            asked = [group.create_task(self._describe(node, key, node in believed)) for node in nodes]
+            asked = [
+                group.create_task(self._describe(node, key, node in believed or node in non_voters)) for node in nodes
+            ]
         accounts = {node: task.result() for node, task in zip(nodes, asked, strict=True)}
-        conditions = {node: _condition(account, record) for node, account in accounts.items()}
+        conditions = {
+            node: _condition(account, record, is_believed=node in believed) for node, account in accounts.items()
+        }
         mine = accounts.get(self._own)
         obstacle = obstacle_to_loss(
             chosen=self._own, record=record, partition=at.partition, conditions=conditions, online=self._online()
@@ -116,7 +120,10 @@ class DataLosses:
         generations = {
             node: account.generation for node, account in accounts.items() if isinstance(account, ReplicaDescription)
         }
-        unusable = obstacle_to_emptiness(generations, conditions, self._online()) if is_empty else _unusable(mine)
+        if is_empty:
+            unusable = obstacle_to_emptiness(generations, conditions, self._online())
+        else:
+            unusable = _unusable(mine, is_read_replica=self._own not in at.partition.accountable)
         return LossPlan(
             name=record.name,
             chosen=self._own,
@@ -136,12 +143,12 @@ class DataLosses:
             obstacle=obstacle or unusable,
         )
 
-    async def _describe(self, node: NodeId, key: ReplicaKey, is_believed: bool) -> ReplicaDescription | str | None:
+    async def _describe(self, node: NodeId, key: ReplicaKey, may_be_truth: bool) -> ReplicaDescription | str | None:
         """A member's account, checked in depth where it matters; a text says why there is none."""
         try:
             async with asyncio.timeout(ASK_MS / 1000):
                 account = await self._ask(node, key, deep=False)
-            if account is None or not (is_believed or node == self._own):
+            if account is None or not (may_be_truth or node == self._own):
                 return account
         except TimeoutError:
             return f"no answer within {ASK_MS} ms"
@@ -289,10 +296,12 @@ def _description_of(copy: AsideCopy, node: NodeId) -> ReplicaDescription:
     )
 
 
-def _condition(account: ReplicaDescription | str | None, record: Record) -> ReplicaCondition:
+def _condition(account: ReplicaDescription | str | None, record: Record, *, is_believed: bool) -> ReplicaCondition:
     if isinstance(account, str):
         return ReplicaCondition.SILENT
     if account is None or account.is_damaged or account.generation < record.generation:
+        return ReplicaCondition.UNFIT
+    if not is_believed and not is_on_line(record, account.generation, account.round_id):
         return ReplicaCondition.UNFIT
     is_other = account.generation == record.generation and account.refs_digest != record.refs_digest
     return ReplicaCondition.UNFIT if is_other else ReplicaCondition.SOUND
@@ -308,14 +317,16 @@ def _trouble(account: ReplicaDescription | str | None) -> str:
     return "; ".join(account.problems[:5])
 
 
-def _unusable(account: ReplicaDescription | str | None) -> str:
-    """Why this node's replica cannot become the truth. Damaged objects are no reason: the operator sees them."""
+def _unusable(account: ReplicaDescription | str | None, *, is_read_replica: bool) -> str:
+    """Why this node's replica cannot become the truth. Damaged objects are no reason where it can be believed in: the operator sees them."""
     if not isinstance(account, ReplicaDescription):
         return "this node has no replica to make the truth"
     if not account.generation:
         return "this node's replica is still being filled"
     if account.digest_on_disk not in (None, account.refs_digest):
         return "references on this node's disk are not those of its generation; put them right first"
+    if is_read_replica and account.is_damaged:
+        return "this read replica is damaged, so no replica could be filled from it"
     return ""
 
 

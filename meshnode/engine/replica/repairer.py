@@ -40,13 +40,14 @@ from meshnode.core.record import (
     record_excluding,
     record_rejoined,
 )
-from meshnode.core.repair import RepairStep, matches, plan_repair
+from meshnode.core.repair import RepairPlan, RepairStep, matches, plan_repair
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.records import RecordAt, Records, listing_mark
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.catalog_age import CatalogAge
+from meshnode.engine.replica.repair_sources import RepairSources
 from meshnode.engine.replica.replicas import Replicas, position_of
 from meshnode.engine.replica.sync import NotWholeError, Synchroniser
 from meshnode.ports import Compare, Put, RepairProgress, ReplicaState, Trouble
@@ -91,6 +92,7 @@ class Repairer:
         self._membership = membership
         self._replicas = replicas
         self._synchroniser = synchroniser
+        self.sources = RepairSources(own=site.own, membership=membership, records=records, peers=synchroniser.peers)
         self._activity = activity
         self._age = age
         self._on_damaged = on_damaged
@@ -114,14 +116,7 @@ class Repairer:
             line = await self._age.judge(key, state, at.record)
             if line is Line.CATALOG_OLDER:
                 return False  # by such a record the replica would be made older than it is
-            plan = plan_repair(
-                own=self._own,
-                position=None if state is None else position_of(state),
-                digest=None if state is None else state.refs_digest,
-                record=at.record,
-                partition=at.partition,
-                online=self._sources(at.record, at.partition),
-            )
+            plan = await self._plan(at.record, at.partition, state)
             match plan.step:
                 case RepairStep.NOTHING:
                     if self._own not in at.partition.members:
@@ -155,7 +150,7 @@ class Repairer:
                     self._show(key, plan.sources[0], f"repairing: {plan.reason}")
                     log.info("repair_step", extra={"repository": key.repository, "reason": reason, "plan": plan.reason})
                     try:
-                        await self._fetch(key, at.record, state, plan.sources, may_fetch=may_fetch)
+                        await self._fetch_whole(at.record, at.partition, state, plan.sources, may_fetch=may_fetch)
                     except NotWholeError as damage:
                         self._on_damaged(key, str(damage))
                         raise ReplicaBehind(REPLACED, node=self._own) from damage
@@ -163,6 +158,20 @@ class Repairer:
                         if not await self._put_back(key, at.record, state):
                             raise
         return False
+
+    async def _plan(self, record: Record, partition: Partition, state: ReplicaState | None) -> RepairPlan:
+        """Non-voters are asked where they stand only if nobody else can be."""
+        plan = plan_repair(
+            own=self._own,
+            position=None if state is None else position_of(state),
+            digest=None if state is None else state.refs_digest,
+            record=record,
+            partition=partition,
+            online=self.sources.believed(record, partition),
+        )
+        if plan.step is RepairStep.WAIT and (proven := await self.sources.proven(record, partition)):
+            return RepairPlan(RepairStep.FETCH, proven, plan.reason)
+        return plan
 
     async def _check_parent(self, record: Record, state: ReplicaState | None) -> None:
         """Raise NeedsParent for a fork that has nothing yet, where its parent lives and has nothing here either."""
@@ -227,13 +236,6 @@ class Repairer:
                 return True
         raise CatalogUnavailable("the record keeps changing, or nobody knows", repository=key.repository)
 
-    def _sources(self, record: Record, partition: Partition) -> list[NodeId]:
-        """Who is worth asking. A disk that takes no writes may still be read, and have the last good copy."""
-        membership = self._membership
-        others = set(consistent_nodes(record, partition)).intersection(membership.online()) - {self._own}
-        well = [node for node in others if not membership.is_suspect(node)]
-        return well or [node for node in others if membership.is_stalled(node)]
-
     async def _settled_state(self, key: ReplicaKey, at: RecordAt, record: Record) -> ReplicaState | None:
         """The replica's state after its journal has been held against the record.
 
@@ -288,6 +290,24 @@ class Repairer:
             return False
         now = await self._records.find_by_id(key.repository)
         return now is not None and now.generation >= state.generation
+
+    async def _fetch_whole(
+        self,
+        record: Record,
+        partition: Partition,
+        state: ReplicaState | None,
+        sources: tuple[NodeId, ...],
+        *,
+        may_fetch: bool,
+    ) -> None:
+        """Fetch from the sources; where each of them is damaged, from non-voters."""
+        try:
+            await self._fetch(record.key, record, state, sources, may_fetch=may_fetch)
+        except Corrupt:
+            others = tuple(node for node in await self.sources.proven(record, partition) if node not in sources)
+            if not others:
+                raise
+            await self._fetch(record.key, record, state, others, may_fetch=may_fetch)
 
     async def _fetch(
         self,
