@@ -19,7 +19,7 @@ from meshnode.core.tally import Tally
 from meshnode.ports import RefsSnapshot
 
 CACHED_REFS_MAX: Final = 2_000_000
-"""References kept in memory over all snapshots; about 350 bytes each, and 80 for its line once git has asked, so 860 MB. Annotated tags have a line in up to three forms."""
+"""References kept in memory over all snapshots; about 350 bytes each, 80 for its line once git has asked, and 90 once the API has: 1 GB. Annotated tags have a line in up to three forms."""
 SNAPSHOTS_MAX: Final = 5_000
 """Snapshots kept in memory: the smallest takes a kilobyte, and a move or a backup reads those of all replicas."""
 TALLIED_MIN: Final = 200

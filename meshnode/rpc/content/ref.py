@@ -21,7 +21,7 @@ from meshnode.base.ids import (
 from meshnode.ports import Reads, ReadView, RefChange, RefsSnapshot, WriteResult, Writes
 from meshnode.rpc.content.patterns import select
 from meshnode.rpc.content.ref_listings import RefListings, check_generation
-from meshnode.rpc.content.ref_pages import RefPages, encode_element, fitting
+from meshnode.rpc.content.ref_pages import encode_element, encode_page, fitting
 from meshnode.rpc.pipeline.call import Answer, Call
 from meshnode.rpc.pipeline.forward import Forwarder, Route
 from meshnode.rpc.pipeline.page_token import PageToken, format_page_token, parse_page_token
@@ -46,7 +46,6 @@ class RefServicer:
         self._writes = writes
         self._forwarder = forwarder
         self._listings = listings
-        self._pages = RefPages()
 
     async def list_refs(self, request: ref_pb2.ListRefsRequest, call: Call) -> Answer:
         """A page of references in byte order."""
@@ -78,18 +77,18 @@ class RefServicer:
         if token is not None:
             check_generation(token, snapshot)
         call.facts["generation"] = snapshot.generation
-        encoded = await self._pages.of(view.key, snapshot)
         patterns, after = tuple(request.patterns), "" if token is None else token.last
-        looked_at = len(encoded.names) if patterns else 0
-        indices = await in_background(looked_at, select, encoded.names, patterns, after=after, most=size + 1)
-        body, last = encoded.page(indices, after, size)
+        looked_at = len(snapshot.names) if patterns else 0
+        indices = await in_background(looked_at, select, snapshot.names, patterns, after=after, most=size + 1)
+        parts, count = await encode_page(snapshot, indices[:size])
         rest = ref_pb2.ListRefsResponse(position=position_message(snapshot.generation, self._own, view.key.repository))
-        if last is not None:
+        if count < len(indices):
+            last = snapshot.names[indices[count - 1]]
             rest.next_page_token = format_page_token(PageToken(snapshot.generation, last))
         head = b""
         if request.include_head and token is None and HEAD in snapshot.refs:
             head = ref_pb2.ListRefsResponse(refs=[reference_message(snapshot, HEAD)]).SerializeToString()
-        return head + body + rest.SerializeToString()
+        return b"".join([head, *parts, rest.SerializeToString()])
 
     async def _find_refs_by_oid(self, request: ref_pb2.FindRefsByOidRequest, _: Call) -> Answer:
         limit = page_size_of(request.limit, default=PAGE_SIZE, largest=PAGE_SIZE_MAX)

@@ -1,9 +1,7 @@
-"""Keeps the references of a snapshot as protobuf bytes, so that listing them is joining bytes.
+"""Makes pages of references as protobuf bytes, and keeps those of each stretch for the generations that share it (`core/stretches.py`).
 
-A repeated field is the concatenation of its elements, so a page is a slice of elements joined. They are encoded
-once a snapshot, in slices between which the event loop runs; after a write the elements of unchanged references are
-taken over from the snapshot before. Encoding 50,000 references as messages, on each request, would take longer
-than `git for-each-ref` itself.
+A repeated field is the concatenation of its elements, so a page is joined from what is kept. Encoding 50,000 references as messages, on
+each request, would take longer than `git for-each-ref` itself.
 
 Source: https://protobuf.dev/programming-guides/encoding/
 """
@@ -11,113 +9,70 @@ Source: https://protobuf.dev/programming-guides/encoding/
 from __future__ import annotations
 
 import asyncio
-from bisect import bisect_right
+from array import array
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
 from typing import Final
 
 from meshnode.base.ids import SYMBOLIC, RefName
-from meshnode.base.keyed_locks import KeyedLocks
-from meshnode.base.lru import LruCache
-from meshnode.base.quick_dataclass import dataclass
-from meshnode.core.round import ReplicaKey
+from meshnode.core.stretches import Stretch, divide, ends_of
 from meshnode.ports import RefsSnapshot
 from meshnode.v1 import common_pb2, ref_pb2
 from meshnode.wire.refs import reference_message
 
 PAGE_BYTES_MAX: Final = 3 << 20
 """gRPC's clients take 4 MiB unless they are told otherwise: long names make a page shorter, not an error."""
-REPOSITORIES_KEPT_MAX: Final = 1_000
-REFS_KEPT_MAX: Final = 1_000_000
-"""Encoded references kept over all repositories; about 200 bytes each."""
 SLICE: Final = 2_000
 """References encoded before the loop runs again: about 2 ms."""
+_ELEMENTS: Final = "elements"
+_OFFSETS: Final = "offsets of elements"
 
 assert ref_pb2.ListRefsResponse.DESCRIPTOR.fields_by_name["refs"].number == 1
 assert [field.number for field in common_pb2.Reference.DESCRIPTOR.fields] == [1, 2, 3, 4]
 
 
-def fitting(elements: Sequence[bytes]) -> int:
-    """How many of the elements fit into a page: at least one, if there are any."""
-    return max(1, bisect_right(list(accumulate(map(len, elements))), PAGE_BYTES_MAX))
+def fitting(elements: Sequence[bytes], room_bytes: int = PAGE_BYTES_MAX) -> int:
+    """How many of the elements there is room for."""
+    return bisect_right(list(accumulate(map(len, elements))), room_bytes)
 
 
-@dataclass(frozen=True)
-class EncodedRefs:
-    """The references of one snapshot below `refs/`, in order, each as an element of field 1."""
-
-    snapshot: RefsSnapshot
-    names: Sequence[RefName]
-    elements: list[bytes]
-
-    def page(self, indices: Sequence[int], after: str, size: int) -> tuple[bytes, RefName | None]:
-        """Join the next `size` elements of `indices` (ascending) whose name sorts after `after`.
-
-        Returns the bytes, and the last name where more follow.
-        """
-        begin = bisect_right(indices, after, key=self.names.__getitem__) if after else 0
-        chosen = indices[begin : begin + size]
-        if isinstance(chosen, range) and chosen.step == 1:
-            elements = self.elements[chosen.start : chosen.stop]
-        else:
-            elements = [self.elements[index] for index in chosen]
-        if sum(map(len, elements)) > PAGE_BYTES_MAX:
-            elements = elements[: fitting(elements)]
-        is_more = begin + len(elements) < len(indices)
-        last = self.names[chosen[len(elements) - 1]] if is_more and elements else None
-        return b"".join(elements), last
+async def encode_page(snapshot: RefsSnapshot, indices: Sequence[int]) -> tuple[list[bytes], int]:
+    """The references at ascending `indices` of the snapshot's names, as far as they fit: parts to join, and how many references they hold."""
+    stretches = snapshot.stretches or divide(len(snapshot.names))
+    ends, parts = ends_of(stretches), list[bytes]()
+    count, room_bytes, handled = 0, PAGE_BYTES_MAX, 0
+    while count < len(indices):
+        number = bisect_right(ends, indices[count])
+        stretch, end = stretches[number], ends[number]
+        chosen = indices[count : bisect_left(indices, end, count)]
+        part = stretch.made.get(_ELEMENTS)
+        if part is None or len(chosen) < stretch.size or len(part) > room_bytes:
+            elements = _elements(snapshot, stretch, end - stretch.size, chosen)
+            if (fit := fitting(elements, room_bytes)) < len(elements):
+                return [*parts, *elements[:fit]], count + fit
+            part = b"".join(elements)
+            handled += stretch.size
+        parts.append(part)
+        count, room_bytes = count + len(chosen), room_bytes - len(part)
+        if handled >= SLICE:
+            handled = 0
+            await asyncio.sleep(0)
+    return parts, count
 
 
-class RefPages:
-    """Encoded references of the repositories listed lately."""
-
-    def __init__(self, *, refs_kept_max: int = REFS_KEPT_MAX) -> None:
-        self._kept: LruCache[ReplicaKey, EncodedRefs] = LruCache(
-            refs_kept_max, weigh=lambda _, encoded: len(encoded.elements), entries_max=REPOSITORIES_KEPT_MAX
-        )
-        self._encoding = KeyedLocks()
-
-    async def of(self, key: ReplicaKey, snapshot: RefsSnapshot) -> EncodedRefs:
-        """The encoded references of `snapshot`; encoding is done by one task at a time."""
-        kept = self._find(key, snapshot)
-        if kept is not None:
-            return kept
-        async with self._encoding.hold(None):
-            kept = self._find(key, snapshot)
-            if kept is None:
-                before = self._kept.peek(key)
-                kept = await _encode(snapshot, before)
-                if before is None or before.snapshot.generation <= snapshot.generation:
-                    self._kept.put(key, kept)
-        return kept
-
-    def _find(self, key: ReplicaKey, snapshot: RefsSnapshot) -> EncodedRefs | None:
-        kept = self._kept.get(key)
-        return kept if kept is not None and kept.snapshot is snapshot else None
-
-
-async def _encode(snapshot: RefsSnapshot, before: EncodedRefs | None) -> EncodedRefs:
-    names = snapshot.names or sorted(name for name in snapshot.refs if name.startswith("refs/"))
-    known = {} if before is None else dict(zip(before.names, before.elements, strict=True))
-    old = before.snapshot if before is not None else snapshot
-    elements: list[bytes] = []
-    for start in range(0, len(names), SLICE):
-        elements += [
-            known[name] if name in known and _is_same(name, snapshot, old) else encode_element(name, snapshot)
-            for name in names[start : start + SLICE]
-        ]
-        await asyncio.sleep(0)
-    return EncodedRefs(snapshot, names, elements)
-
-
-def _is_same(name: RefName, snapshot: RefsSnapshot, old: RefsSnapshot) -> bool:
-    """Whether a reference has the same element in both; one that is symbolic depends on its target as well."""
-    value = snapshot.refs[name]
-    return (
-        value == old.refs.get(name)
-        and not value.startswith(SYMBOLIC)
-        and snapshot.peeled.get(name) == old.peeled.get(name)
-    )
+def _elements(snapshot: RefsSnapshot, stretch: Stretch, start: int, chosen: Sequence[int]) -> list[bytes]:
+    """Those of some references of a stretch that begins at `start`. A symbolic one changes with other stretches, so its own keeps nothing."""
+    if _ELEMENTS not in stretch.made:
+        names = snapshot.names[start : start + stretch.size]
+        if not snapshot.stretches or SYMBOLIC in "".join(map(snapshot.refs.__getitem__, names)):
+            return [encode_element(snapshot.names[index], snapshot) for index in chosen]
+        elements = [encode_element(name, snapshot) for name in names]
+        stretch.made[_OFFSETS] = array("I", accumulate(map(len, elements), initial=0)).tobytes()
+        stretch.made[_ELEMENTS] = b"".join(elements)
+        return [elements[index - start] for index in chosen]
+    joined, offsets = stretch.made[_ELEMENTS], array("I", stretch.made[_OFFSETS])
+    return [joined[offsets[index - start] : offsets[index - start + 1]] for index in chosen]
 
 
 def encode_element(name: RefName, snapshot: RefsSnapshot) -> bytes:

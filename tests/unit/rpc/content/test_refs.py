@@ -1,24 +1,28 @@
 from __future__ import annotations
 
-import asyncio
+import random
 from collections.abc import Sequence
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
 from meshnode.auth.answers import CallFailed
 from meshnode.base.errors import Fenced, InvalidRequest, ReplicaBehind
 from meshnode.base.ids import HEAD, Generation, ObjectId, RefName, RefValue
-from meshnode.core.refs import RefEdit, refs_after
+from meshnode.core.refs import RefEdit
+from meshnode.core.stretches import USUAL_SIZE
+from meshnode.git.replica.snapshot import snapshot_after, snapshot_of
 from meshnode.ports import Consistency, ConsistencyLevel, RefChange, RefsSnapshot
-from meshnode.rpc.content.ref_pages import PAGE_BYTES_MAX, RefPages, encode_element
+from meshnode.rpc.content import ref_pages
+from meshnode.rpc.content.ref_pages import PAGE_BYTES_MAX, encode_element, encode_page
 from meshnode.rpc.pipeline.page_token import PageToken, format_page_token, parse_page_token
 from meshnode.v1 import common_pb2, ref_pb2
 from meshnode.wire.refs import reference_message
 from meshnode.wire.status import error_from_call
 from tests.unit.rpc.fakes import FakeReads, FakeWrites
 from tests.unit.rpc.harness import Caller, Site
-from tests.unit.wire.samples import KEY, N1, branch, oid, some_snapshot, value
+from tests.unit.wire.samples import N1, branch, oid, some_snapshot, value
 
 
 def _snapshot(names: Sequence[str], generation: int = 42) -> RefsSnapshot:
@@ -146,42 +150,38 @@ def test_encoded_reference_is_what_protobuf_would_make_of_it(name: str, content:
     assert ref_pb2.ListRefsResponse.FromString(encode_element(ref, snapshot)) == expected
 
 
-async def test_encoding_of_the_next_generation_takes_over_what_did_not_change() -> None:
-    before = some_snapshot(5_000)
-    edits = [
-        RefEdit(branch(1), None, value(7_777)),
-        RefEdit(branch(2), value(3), None),
-        RefEdit(RefName("refs/heads/new"), None, value(8)),
-    ]
-    refs = refs_after(before.refs, edits)
-    after = replace(
-        before,
-        generation=Generation(43),
-        refs=refs,
-        peeled={RefName("refs/tags/v1"): oid(5)},
-        names=tuple(sorted(name for name in refs if name != HEAD)),
-    )
-    pages = RefPages()
-    old = await pages.of(KEY, before)
-    new = await pages.of(KEY, after)
-    fresh = await RefPages().of(KEY, after)
-    assert new.elements == fresh.elements
-    assert new.elements[0] is old.elements[0]
-    assert await pages.of(KEY, after) is new
+@pytest.mark.parametrize("seed", range(5))
+async def test_pages_are_right_whatever_earlier_generations_have_left(seed: int, monkeypatch) -> None:
+    draw = random.Random(seed)
+    alias = {RefName("refs/zz/alias"): RefValue(f"ref:{branch(0)}")}
+    snapshot = snapshot_of(Generation(1), {branch(n): value(n + 1) for n in range(0, 3_000, 2)} | alias, {}, "sha1")
+    for generation in range(2, 30):
+        names = [branch(0), *map(branch, draw.sample(range(1, 3_000), 3))]
+        edits = [RefEdit(name, snapshot.refs.get(name), draw.choice([None, value(generation)])) for name in names]
+        peeled = {edit.name: oid(generation) for edit in edits if edit.new and draw.random() < 0.5}
+        snapshot = snapshot_after(snapshot, Generation(generation), edits, peeled)
+        everything = range(len(snapshot.names))
+        indices = draw.choice([everything, everything[draw.randrange(900) :], sorted(draw.sample(everything, 200))])
+        room = draw.randrange(200, 200_000)
+        monkeypatch.setattr(ref_pages, "PAGE_BYTES_MAX", room)
+        parts, count = await encode_page(snapshot, indices)
+        wanted = [reference_message(snapshot, snapshot.names[index]) for index in indices]
+        page = ref_pb2.ListRefsResponse.FromString(b"".join(parts))
+        assert list(page.refs) == wanted[:count]
+        assert page.ByteSize() <= room
+        assert count == len(wanted) or ref_pb2.ListRefsResponse(refs=wanted[: count + 1]).ByteSize() > room
 
 
-async def test_encoded_references_are_kept_up_to_a_bound() -> None:
-    pages = RefPages(refs_kept_max=100)
-    snapshot = some_snapshot(500)
-    first = await pages.of(KEY, snapshot)
-    assert await pages.of(KEY, snapshot) is not first
-
-
-async def test_snapshots_asked_for_at_once_are_encoded_once() -> None:
-    pages = RefPages()
-    snapshot = some_snapshot(5_000)
-    one, other = await asyncio.gather(pages.of(KEY, snapshot), pages.of(KEY, snapshot))
-    assert one is other
+async def test_only_what_is_asked_for_is_encoded_and_after_a_write_only_its_stretch(monkeypatch) -> None:
+    encode = Mock(wraps=encode_element)
+    monkeypatch.setattr(ref_pages, "encode_element", encode)
+    before = snapshot_of(Generation(1), {branch(n): value(n + 1) for n in range(10 * USUAL_SIZE)}, {}, "sha1")
+    await encode_page(before, range(100))
+    assert encode.call_count == USUAL_SIZE
+    await encode_page(before, range(len(before.names)))
+    after = snapshot_after(before, Generation(2), [RefEdit(branch(1), value(2), value(7))], {})
+    await encode_page(after, range(len(after.names)))
+    assert encode.call_count == 11 * USUAL_SIZE
 
 
 async def test_references_are_found_by_what_they_hold_and_lead_to() -> None:
