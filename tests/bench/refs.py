@@ -34,14 +34,22 @@ def _measure_one(bench: Bench, count: int, *, aim: str) -> None:
     path = bench.cluster.replica_path(1, name)
     with BenchClient(bench.cluster.data) as client:
         _check(client, name, count)
-        ours, local = interleave(
+        commit = git("rev-parse", _ref(0), cwd=path).stdout.strip()
+
+        def after_a_push(number: int) -> float:
+            _send_references(bench, name, [commit], count + number, count + number + 1)
+            return _list(client, name)
+
+        ours, local, pushed = interleave(
             {
                 "RPC, signed": lambda _: _list(client, name),
                 "git for-each-ref": lambda _: seconds_of_git("for-each-ref", cwd=path),
+                "RPC, after a push": after_a_push,
             },
             rounds=bench.rounds(15),
         )
     bench.table.add(Row(f"list {count:,} references", ours, local, aim))
+    bench.table.add(Row(f"list {count:,} references after a push", pushed, local, aim))
 
 
 def _list(client: BenchClient, name: str) -> float:
