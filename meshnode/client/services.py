@@ -1569,8 +1569,10 @@ class RefService:
     async def list_refs(
         self, request: ref_pb2.ListRefsRequest, *, timeout_ms: int = CALL_MS
     ) -> ref_pb2.ListRefsResponse:
-        """References by name, a page at a time; all pages of one listing come from one generation, or ABORTED asks
-        the caller to start again."""
+        """References by name, a page at a time; all pages of one listing come from the generation of the first.
+
+        ABORTED asks the caller to start again where the replica cannot go back that far.
+        """
         return await self._caller.unary(_REF_LIST_REFS, request, ref_pb2.ListRefsResponse, timeout_ms=timeout_ms)
 
     async def find_ref(self, request: ref_pb2.FindRefRequest, *, timeout_ms: int = CALL_MS) -> ref_pb2.FindRefResponse:

@@ -7,7 +7,7 @@
     level 5   a round may carry several writes, each with a request key and an actor of its own; deleted repositories are kept for a while
               (`core/soft_delete.py`); a node's last writes may be in its redo log alone (`git/disk/redo_log.py`)
     level 6   a fork's round does not list its references: each voter takes them from the parent (`core/inheritance.py`); every
-              leader knows `CreateCommit`
+              leader knows `CreateCommit`; page tokens of references name their repository
 
 Every stored value says in "v" the lowest level that has all it says, so one without anything new stays readable for older
 programs, byte for byte. A program reads every level up to the newest it knows, and refuses what is above.
@@ -37,6 +37,7 @@ SOFT_DELETES: Final = 5
 REDO_LOG: Final = 5
 INHERITED_REFS: Final = 6
 WHOLE_COMMITS: Final = 6
+LASTING_LISTINGS: Final = 6
 LEVEL_NEWEST: Final = INHERITED_REFS
 
 

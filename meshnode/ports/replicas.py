@@ -58,6 +58,8 @@ class RefsSnapshot:
     """Of the values of `refs` and `peeled`, where they are many."""
     stretches: Sequence[Stretch] = field(default=(), compare=False, repr=False)
     """Of `names`, where they are many."""
+    origin: object = field(default_factory=object, compare=False, repr=False)
+    """The same in snapshots that were made of each other: no repair lies between them, so the objects of each are here."""
 
     def named(self) -> Collection[str]:
         """The values that references hold, and what their tags lead to."""

@@ -19,6 +19,7 @@ from meshnode.rpc.content.diff import DiffServicer
 from meshnode.rpc.content.diff_sides import SideFinder
 from meshnode.rpc.content.object_reads import ObjectReads
 from meshnode.rpc.content.ref import RefServicer
+from meshnode.rpc.content.ref_cursors import RefCursors
 from meshnode.rpc.content.ref_listings import RefListings
 from meshnode.rpc.content.repository_contents import RepositoryContents
 from meshnode.rpc.content.tree import TreeServicer
@@ -63,7 +64,8 @@ def make_servicers(parts: SidecarParts) -> dict[str, object]:
         revisions=GitRevisions(parts.objects),
         cache=AnswerCache(),
     )
-    listings = RefListings(object_reads=reads, sources=commits, forwarder=forwarder)
+    cursors = RefCursors(membership=parts.membership, earlier=None)
+    listings = RefListings(object_reads=reads, sources=commits, forwarder=forwarder, cursors=cursors)
     orders = ApplicationOrders(catalog=parts.site.catalog, membership=parts.membership, clock=parts.clock)
     served: dict[str, tuple[object, ...]] = {
         "mesh.v1.CommitService": (

@@ -109,17 +109,19 @@ class UserPositions:
         seen_in: Callable[[T], Seen | None],
         *,
         release: Callable[[T], Awaitable[None]] | None = None,
+        is_continued: bool = False,
     ) -> T:
         """Have `attempt` read at the user's position, or verified where that cannot be; what it gives may be shown.
 
         `subjects`: the application that vouches for the user, and the user; none: nobody is known, and nothing is kept.
         `seen_in` tells where a result stands, None where it does not say; `release` lets go of a result that may not be shown.
+        `is_continued`: the result may stand before what the user knows, so it establishes no position.
 
         Raises what the verified attempt raises.
         """
         if not subjects:
             return await attempt(Consistency())
-        look = await self.look(subjects, name)
+        look = Look(subjects=subjects, name=name) if is_continued else await self.look(subjects, name)
         wanted = look.wanted if look.known and self.is_followed(name) else None
         if wanted is not None:
             try:

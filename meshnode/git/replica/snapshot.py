@@ -65,6 +65,7 @@ def snapshot_after(
             names=snapshot.names,
             tally=snapshot.tally,
             stretches=snapshot.stretches,
+            origin=snapshot.origin,
         )
     refs = refs_after(snapshot.refs, edits)
     names = _names_after(snapshot, refs, edits)
@@ -86,6 +87,7 @@ def snapshot_after(
         names=names,
         tally=tally,
         stretches=_stretches_after(snapshot, refs, names, touched),
+        origin=snapshot.origin,
     )
 
 

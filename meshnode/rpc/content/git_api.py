@@ -11,6 +11,7 @@ from meshnode.git.read.commit_sources import CommitSources
 from meshnode.git.read.contents import GitContents
 from meshnode.git.read.diffs import GitDiffs
 from meshnode.git.read.trees import GitTrees
+from meshnode.git.replica.earlier_refs import EarlierRefs
 from meshnode.git.replica.unpacker import GitUnpacker
 from meshnode.ports import Clock, Events, Imports, Membership, Operations, ReplicaReader
 from meshnode.rpc.content.commit import CommitServicer
@@ -19,6 +20,7 @@ from meshnode.rpc.content.diff_sides import SideFinder
 from meshnode.rpc.content.event import EventServicer
 from meshnode.rpc.content.object_reads import ObjectReads
 from meshnode.rpc.content.operation import OperationServicer
+from meshnode.rpc.content.ref_cursors import RefCursors
 from meshnode.rpc.content.ref_listings import RefListings
 from meshnode.rpc.content.repository_contents import RepositoryContents
 from meshnode.rpc.content.repository_imports import RepositoryImports
@@ -85,7 +87,10 @@ class GitApi:
 
     def ref_listings(self) -> RefListings:
         """The part of RefService that looks at what references lead to."""
-        return RefListings(object_reads=self.object_reads, sources=self.commits, forwarder=self.forwarder)
+        cursors = RefCursors(membership=self.membership, earlier=EarlierRefs(self.replicas, self.object_reads.objects))
+        return RefListings(
+            object_reads=self.object_reads, sources=self.commits, forwarder=self.forwarder, cursors=cursors
+        )
 
     def repository_imports(self) -> RepositoryImports:
         """The part of RepositoryService that makes repositories of uploads."""

@@ -1,6 +1,6 @@
 """Serves RefService: references of one repository, read from the snapshot of this node's replica.
 
-All pages of one listing come from one generation, or the caller is told to start again. Writes are one atomic round.
+All pages of one listing come from one generation (`ref_cursors.py`). Writes are one atomic round.
 """
 
 from __future__ import annotations
@@ -20,11 +20,10 @@ from meshnode.base.ids import (
 )
 from meshnode.ports import Reads, ReadView, RefChange, RefsSnapshot, WriteResult, Writes
 from meshnode.rpc.content.patterns import select
-from meshnode.rpc.content.ref_listings import RefListings, check_generation
+from meshnode.rpc.content.ref_listings import RefListings
 from meshnode.rpc.content.ref_pages import encode_element, encode_page, fitting
 from meshnode.rpc.pipeline.call import Answer, Call
 from meshnode.rpc.pipeline.forward import Forwarder, Route
-from meshnode.rpc.pipeline.page_token import PageToken, format_page_token, parse_page_token
 from meshnode.v1 import common_pb2, ref_pb2
 from meshnode.wire.reads import consistency_of, page_size_of, position_message, request_key_of
 from meshnode.wire.refs import branch_of, changes_of, reference_message, resolve
@@ -71,22 +70,19 @@ class RefServicer:
         size = page_size_of(request.page_size, default=PAGE_SIZE, largest=PAGE_SIZE_MAX)
         if request.sort or request.descending or request.HasField("filter") or request.divergence_base:
             return await self._listings.list_selected(request, size=size)
-        token = parse_page_token(request.page_token)
-        view = await self._view(request.repository, request.consistency)
+        cursors = self._listings.cursors
+        view, last = await cursors.resume(await self._view(request.repository, request.consistency), request.page_token)
         snapshot = view.snapshot
-        if token is not None:
-            check_generation(token, snapshot)
         call.facts["generation"] = snapshot.generation
-        patterns, after = tuple(request.patterns), "" if token is None else token.last
+        patterns, after = tuple(request.patterns), last or ""
         looked_at = len(snapshot.names) if patterns else 0
         indices = await in_background(looked_at, select, snapshot.names, patterns, after=after, most=size + 1)
         parts, count = await encode_page(snapshot, indices[:size])
         rest = ref_pb2.ListRefsResponse(position=position_message(snapshot.generation, self._own, view.key.repository))
         if count < len(indices):
-            last = snapshot.names[indices[count - 1]]
-            rest.next_page_token = format_page_token(PageToken(snapshot.generation, last))
+            rest.next_page_token = cursors.token_after(view, snapshot.names[indices[count - 1]])
         head = b""
-        if request.include_head and token is None and HEAD in snapshot.refs:
+        if request.include_head and last is None and HEAD in snapshot.refs:
             head = ref_pb2.ListRefsResponse(refs=[reference_message(snapshot, HEAD)]).SerializeToString()
         return b"".join([head, *parts, rest.SerializeToString()])
 

@@ -1,26 +1,25 @@
-"""Serves the part of RefService that looks at what references lead to: listings in other orders, branches, tags.
-
-All pages of one listing come from one generation, or the caller is told to start again.
-"""
+"""Serves the part of RefService that looks at what references lead to: listings in other orders, branches, tags."""
 
 from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import replace
 from itertools import accumulate
 from typing import Final
 
-from meshnode.base.errors import Fenced, InvalidRequest, NotFound, TooLarge
+from meshnode.base.errors import InvalidRequest, NotFound, TooLarge
 from meshnode.base.ids import HEAD, ObjectId, RefName, parse_ref_name, symbolic_target
 from meshnode.core.refs import find_names
 from meshnode.git.read.commit_sources import CommitSources
-from meshnode.ports import Commit, ObjectKind, RefsSnapshot, TagObject
+from meshnode.ports import Commit, ObjectKind, TagObject
 from meshnode.rpc.content.object_reads import ObjectRead, ObjectReads
+from meshnode.rpc.content.ref_cursors import RefCursors
 from meshnode.rpc.content.ref_selection import RefSelections, commits_of, held_by, query_of
 from meshnode.rpc.pipeline.call import Answer, Call
 from meshnode.rpc.pipeline.forward import Forwarder, Route
-from meshnode.rpc.pipeline.page_token import PageToken, format_page_token, parse_page_token
 from meshnode.rpc.pipeline.walk_token import digest_of_question
 from meshnode.v1 import commit_pb2, ref_pb2
 from meshnode.wire.commits import commit_message
@@ -44,12 +43,16 @@ TAG_BYTES_MAX: Final = 2 << 20
 """Largest tag object that is sent: message and payload both hold it."""
 
 _ROUTE: Final = Route("repository")
+_Listing = ref_pb2.ListRefsRequest | ref_pb2.ListBranchesRequest | ref_pb2.ListTagsRequest
 
 
 class RefListings:
     """Methods of mesh.v1.RefService."""
 
-    def __init__(self, *, object_reads: ObjectReads, sources: CommitSources, forwarder: Forwarder) -> None:
+    def __init__(
+        self, *, object_reads: ObjectReads, sources: CommitSources, forwarder: Forwarder, cursors: RefCursors
+    ) -> None:
+        self.cursors: Final = cursors
         self._object_reads = object_reads
         self._sources = sources
         self._forwarder = forwarder
@@ -79,7 +82,7 @@ class RefListings:
         """A page of ListRefs in another order, filtered, or with divergence; without its position."""
         if request.divergence_base:
             size = min(size, PAGE_SIZE_MAX)
-        async with self._object_reads.open(request.repository, request.consistency) as read:
+        async with self._open(request) as (read, place):
             snapshot = read.view.snapshot
             query = await query_of(
                 read,
@@ -89,7 +92,7 @@ class RefListings:
                 descending=request.descending,
                 filter_=request.filter,
             )
-            names, token = _page(request, snapshot, await self._selections.names(read, query), size)
+            names, token = self._page(request, read, place, await self._selections.names(read, query), size)
             answer = ref_pb2.ListRefsResponse(next_page_token=token, position=read.position)
             if request.include_head and not request.page_token and HEAD in snapshot.refs:
                 names = [HEAD, *names]
@@ -121,7 +124,7 @@ class RefListings:
 
     async def _list_branches(self, request: ref_pb2.ListBranchesRequest, _: Call) -> Answer:
         size = page_size_of(request.page_size, default=PAGE_SIZE, largest=PAGE_SIZE_MAX)
-        async with self._object_reads.open(request.repository, request.consistency) as read:
+        async with self._open(request) as (read, place):
             snapshot = read.view.snapshot
             query = await query_of(
                 read,
@@ -131,7 +134,7 @@ class RefListings:
                 descending=request.descending,
                 filter_=request.filter,
             )
-            names, token = _page(request, snapshot, await self._selections.names(read, query), size)
+            names, token = self._page(request, read, place, await self._selections.names(read, query), size)
             oids = await commits_of(read, names)
             commits = await self._commits(read, oids)
             default = symbolic_target(snapshot.refs[HEAD]) if HEAD in snapshot.refs else None
@@ -147,7 +150,7 @@ class RefListings:
 
     async def _list_tags(self, request: ref_pb2.ListTagsRequest, _: Call) -> Answer:
         size = page_size_of(request.page_size, default=PAGE_SIZE, largest=PAGE_SIZE_MAX)
-        async with self._object_reads.open(request.repository, request.consistency) as read:
+        async with self._open(request) as (read, place):
             query = await query_of(
                 read,
                 prefix=TAGS,
@@ -156,7 +159,7 @@ class RefListings:
                 descending=request.descending,
                 filter_=request.filter,
             )
-            names, token = _page(request, read.view.snapshot, await self._selections.names(read, query), size)
+            names, token = self._page(request, read, place, await self._selections.names(read, query), size)
             objects = await self._tag_objects(read, names)
             tags = await self._tags(read, names, objects)
             for tag, name in zip(tags, names, strict=True):
@@ -178,6 +181,33 @@ class RefListings:
             if name in objects:
                 tag.object.CopyFrom(tag_object_message(objects[name]))
             return ref_pb2.GetTagResponse(tag=tag, position=read.position)
+
+    @asynccontextmanager
+    async def _open(self, request: _Listing) -> AsyncIterator[tuple[ObjectRead, str | None]]:
+        """A read at the generation of the listing, and the place that its token names."""
+        async with self._object_reads.open(request.repository, request.consistency) as read:
+            view, place = await self.cursors.resume(read.view, request.page_token)
+            yield replace(read, view=view), place
+
+    def _page(
+        self, request: _Listing, read: ObjectRead, place: str | None, names: Sequence[RefName], size: int
+    ) -> tuple[Sequence[RefName], str]:
+        """The names of a page, and the token of the next one; a place says after which name of which question."""
+        question = digest_of_question(request)
+        start = 0
+        if place is not None:
+            asked, _, last = place.partition(" ")
+            if asked != question:
+                raise InvalidRequest("page token belongs to another listing")
+            try:
+                start = names.index(RefName(last)) + 1
+            except ValueError as error:
+                raise InvalidRequest("page token is not one this server gave") from error
+        chosen = names[start : start + size]
+        sizes = list(accumulate(len(name.encode()) + REFERENCE_BYTES for name in chosen))
+        chosen = chosen[: max(1, bisect_right(sizes, NAMES_BYTES_MAX))]
+        is_more = start + len(chosen) < len(names)
+        return chosen, self.cursors.token_after(read.view, f"{question} {chosen[-1]}") if is_more else ""
 
     async def _tag_objects(self, read: ObjectRead, names: Sequence[RefName]) -> dict[RefName, TagObject]:
         """The tag objects of those that have one."""
@@ -222,43 +252,6 @@ class RefListings:
             name: commit_pb2.Divergence(oid=oid, ahead=found[oid].ahead, behind=found[oid].behind) if oid else none
             for name, oid in oids.items()
         }
-
-
-def _page(
-    request: ref_pb2.ListRefsRequest | ref_pb2.ListBranchesRequest | ref_pb2.ListTagsRequest,
-    snapshot: RefsSnapshot,
-    names: Sequence[RefName],
-    size: int,
-) -> tuple[Sequence[RefName], str]:
-    """The names of a page, and the token of the next one; the token says after which name of which question."""
-    question = digest_of_question(request)
-    token = parse_page_token(request.page_token)
-    start = 0
-    if token is not None:
-        asked, _, last = token.last.partition(" ")
-        if asked != question:
-            raise InvalidRequest("page token belongs to another listing")
-        check_generation(token, snapshot)
-        try:
-            start = names.index(RefName(last)) + 1
-        except ValueError as error:
-            raise InvalidRequest("page token is not one this server gave") from error
-    chosen = names[start : start + size]
-    sizes = list(accumulate(len(name.encode()) + REFERENCE_BYTES for name in chosen))
-    chosen = chosen[: max(1, bisect_right(sizes, NAMES_BYTES_MAX))]
-    is_more = start + len(chosen) < len(names)
-    last_token = PageToken(snapshot.generation, f"{question} {chosen[-1]}") if is_more else None
-    return chosen, "" if last_token is None else format_page_token(last_token)
-
-
-def check_generation(token: PageToken, snapshot: RefsSnapshot) -> None:
-    """Check that a page continues at the generation it began at. Raises Fenced."""
-    if token.generation != snapshot.generation:
-        raise Fenced(
-            "the repository was written to between two pages; list from the start",
-            generation=snapshot.generation,
-            page_generation=token.generation,
-        )
 
 
 def _message(commits: dict[ObjectId, Commit], oid: ObjectId | None) -> commit_pb2.Commit | None:

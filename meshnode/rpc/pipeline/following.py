@@ -28,6 +28,8 @@ from meshnode.wire.reads import consistency_message, consistency_of, generation_
 
 NAMING: Final = "/mesh.v1.RepositoryService/"
 """Service whose writes change what names lead to, which no generation tells."""
+LISTING: Final = "/mesh.v1.RefService/"
+"""Service whose later pages stand where the first one did."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,7 +51,10 @@ class Following:
                 _demand(request, call, consistency)
             return await read(consistency)
 
-        return await self.positions.read(call.subjects, name, attempt, lambda answer: _seen_in(answer, call.method))
+        is_continued = call.method.path.startswith(LISTING) and bool(getattr(request, "page_token", ""))
+        return await self.positions.read(
+            call.subjects, name, attempt, lambda answer: _seen_in(answer, call.method), is_continued=is_continued
+        )
 
     async def answers(
         self, name: RepositoryName, request: Any, call: Call, read: Callable[[Consistency], AsyncIterator[Answer]]

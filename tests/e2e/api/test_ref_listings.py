@@ -303,7 +303,7 @@ def test_other_bounds_are_refused(api: Api, oddities: Path) -> None:
         assert isinstance(error, kind), (method, error)
 
 
-def test_a_token_goes_with_its_listing_and_its_generation(api: Api, cluster: Cluster, tmp_path: Path) -> None:
+def test_a_token_goes_with_its_listing_and_its_repository(api: Api, cluster: Cluster, tmp_path: Path) -> None:
     name, path = "api/refs-moving", tmp_path / "moving.git"
     git("init", "--quiet", "--bare", "--initial-branch=main", str(path))
     tree = git("mktree", cwd=path, stdin="").stdout.strip()
@@ -318,8 +318,41 @@ def test_a_token_goes_with_its_listing_and_its_generation(api: Api, cluster: Clu
         other.CopyFrom(request)
         other.MergeFrom(ref_pb2.ListRefsRequest(**changes))
         assert isinstance(api.error("RefService/ListRefs", other), InvalidRequest)
-    git("push", "--quiet", cluster.url(1, name), f"{commit}:refs/heads/b9", cwd=path)
+    cluster.meshnode("repo", "rename", name, f"{name}-old")
+    git("push", "--quiet", cluster.url(1, name), *(f"{commit}:refs/heads/b{number}" for number in range(4)), cwd=path)
     assert isinstance(api.error("RefService/ListRefs", request), Fenced)
+
+
+def test_every_node_goes_on_with_a_listing_as_it_began_whatever_was_pushed_since(
+    api: Api, cluster: Cluster, work: Path
+) -> None:
+    name = "api/refs-busy"
+    for letter in "abcd":
+        git("commit", "--quiet", "--allow-empty", "-m", letter, cwd=work)
+        git("branch", letter, cwd=work)
+        git("tag", "-m", letter, f"v{letter}", cwd=work)
+    git("push", "--quiet", "--mirror", cluster.url(1, name), cwd=work)
+    cluster.wait_consistent(name)
+
+    def page(method: str, node: int, **fields: Any) -> Any:
+        request = getattr(ref_pb2, f"{method}Request")(repository=name, **fields)
+        answer = api.call(f"RefService/{method}", request, getattr(ref_pb2, f"{method}Response"), node=node)
+        answer.position.node = ""
+        return answer
+
+    listings = [
+        ("ListRefs", {"include_head": True}),
+        ("ListRefs", {"sort": DATE, "descending": True}),
+        ("ListBranches", {"filter": Filter(merged_into="c"), "divergence_base": "main"}),
+        ("ListTags", {}),
+    ]
+    for method, fields in listings:
+        fields["page_token"] = page(method, 1, page_size=1, **fields).next_page_token
+    wanted = [page(method, 1, **fields) for method, fields in listings]
+    for change in (":c", ":vb", "+a:main", "+va:vc", "+a:refs/tags/vd", "a:refs/heads/c/new", "+b:main"):
+        git("push", "--quiet", cluster.url(2, name), change, cwd=work)
+    for node in cluster.numbers:
+        assert [page(method, node, **fields) for method, fields in listings] == wanted
 
 
 def test_filters_of_all_pairs_are_git_s(api: Api, oddities: Path) -> None:

@@ -70,10 +70,24 @@ async def test_patterns_choose_and_pages_go_on_within_the_choice() -> None:
     assert list(nothing.refs) == []
 
 
-async def test_page_of_an_earlier_generation_asks_to_start_again() -> None:
+async def test_replica_before_the_generation_of_a_listing_leaves_it_to_another() -> None:
     site = Site(reads=FakeReads(snapshot=some_snapshot(20)))
     async with site.calling("reader") as caller:
         page = await _list(caller, page_size=5)
+        site.reads.snapshot = replace(site.reads.snapshot, generation=Generation(41))
+        with pytest.raises(CallFailed) as failed:
+            await _list(caller, page_size=5, page_token=page.next_page_token)
+    assert type(error_from_call(failed.value, N1)) is ReplicaBehind
+
+
+async def test_beside_older_programs_tokens_are_theirs_and_a_write_asks_to_start_again() -> None:
+    site = Site(reads=FakeReads(snapshot=some_snapshot(20)))
+    site.membership.format_level = 1
+    async with site.calling("reader") as caller:
+        page = await _list(caller, page_size=5)
+        assert parse_page_token(page.next_page_token) == PageToken(Generation(42), branch(4))
+        site.membership.format_level = 6
+        assert (await _list(caller, page_token=page.next_page_token)).refs[0].name == branch(5)
         site.reads.snapshot = replace(site.reads.snapshot, generation=Generation(43))
         with pytest.raises(CallFailed) as failed:
             await _list(caller, page_size=5, page_token=page.next_page_token)

@@ -1,0 +1,36 @@
+"""What the answers of calls make of their users' positions."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+from meshnode.ports import Consistency, ConsistencyLevel
+from meshnode.rpc.pipeline.following import Following
+from meshnode.v1 import ref_pb2
+from meshnode.wire.reads import position_message
+from tests.unit.engine.positions.test_positioned_transport import ANN, ID, N1, NAME, scene
+from tests.unit.rpc.pipeline.test_forward import METHODS
+
+__all__ = ["scene"]
+
+
+async def test_a_later_page_establishes_no_position_and_takes_none_back(scene) -> None:
+    following = Following(positions=scene[0].positions)
+
+    async def asked_at(shown: int, page_token: str = "") -> Consistency:
+        asked = []
+
+        async def read(consistency: Consistency) -> ref_pb2.ListRefsResponse:
+            asked.append(consistency)
+            return ref_pb2.ListRefsResponse(position=position_message(shown, N1, ID))
+
+        call = SimpleNamespace(subjects=ANN, method=METHODS["list_refs"])
+        await following.read(NAME, ref_pb2.ListRefsRequest(page_token=page_token), call, read)
+        return asked[0]
+
+    await asked_at(3, "later")
+    assert await asked_at(7) == Consistency(), "the store may have lost that she wrote 7"
+    await asked_at(3, "later")
+    assert await asked_at(7) == Consistency(ConsistencyLevel.AT_LEAST, 7, ID)
+    await asked_at(9, "somebody else's")
+    assert await asked_at(9) == Consistency(ConsistencyLevel.AT_LEAST, 9, ID)
