@@ -96,6 +96,15 @@ def test_many_references_are_pushed_read_forked_repaired_and_deleted(
         )
         async with client as mesh:
             await mesh.repository.fork(repository_pb2.ForkRequest(source_name=name, name=f"{name}-fork"))
+            for contains, wanted in (("main", sorted(refs)), ("refs/tags/2/2", ["refs/tags/2/2"])):
+                chosen = ref_pb2.ListRefsRequest(
+                    repository=name,
+                    page_size=10_000,
+                    filter={"contains": contains},
+                    sort="REF_SORT_CREATOR_DATE",
+                    descending=True,
+                )
+                assert [ref.name for ref in (await mesh.ref.list_refs(chosen)).refs] == wanted[:10_000]
             request, found = ref_pb2.ListRefsRequest(repository=f"{name}-fork", page_size=1_000), 0
             while True:
                 page = await mesh.ref.list_refs(request)

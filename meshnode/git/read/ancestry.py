@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import aclosing
 from typing import Final
 
@@ -84,14 +84,14 @@ class GitAncestry:
             result.update(await self._many(key, base, others))
         return result
 
-    async def merged(self, key: ReplicaKey, base: ObjectId, oids: Collection[ObjectId]) -> set[ObjectId]:
+    async def merged(self, key: ReplicaKey, base: ObjectId, oids: set[ObjectId]) -> set[ObjectId]:
         """Those of `oids` that are reachable from `base`: git lists what is not."""
-        return set(oids) - await self._listed(key, ["rev-list", "--stdin"], base, set(oids))
+        return oids - await self._listed(key, ["rev-list", "--stdin"], base, oids)
 
-    async def containing(self, key: ReplicaKey, commit: ObjectId, oids: Collection[ObjectId]) -> set[ObjectId]:
+    async def containing(self, key: ReplicaKey, commit: ObjectId, oids: set[ObjectId]) -> set[ObjectId]:
         """Those of `oids` from which `commit` is reachable: what lies on a way to it, and the commit itself."""
-        above = await self._listed(key, ["rev-list", "--ancestry-path", "--stdin"], commit, set(oids) - {commit})
-        return above | ({commit} & set(oids))
+        above = await self._listed(key, ["rev-list", "--ancestry-path", "--stdin"], commit, oids)
+        return above | ({commit} & oids)
 
     async def _listed(
         self, key: ReplicaKey, args: Sequence[str], end: ObjectId, starts: set[ObjectId]
@@ -105,14 +105,13 @@ class GitAncestry:
             args,
             what="compare references",
             deadline_ms=WALK_MS,
-            stdin="".join([*(f"{oid}\n" for oid in sorted(starts)), f"^{end}\n"]).encode(),
+            stdin="\n".join([*starts, f"^{end}\n"]).encode(),
         )
-        wanted = {oid.encode() for oid in starts}
-        rest = b""
+        rest = ""
         async with aclosing(walk):
             async for chunk in walk:
-                *lines, rest = (rest + chunk).split(b"\n")
-                found.update(ObjectId(oid.decode()) for oid in wanted.intersection(lines))
+                *lines, rest = (rest + chunk.decode("ascii")).split("\n")
+                found.update(starts.intersection(lines))
         return found
 
     async def _only_base(self, key: ReplicaKey, ours: ObjectId, theirs: ObjectId) -> ObjectId | None:

@@ -17,7 +17,7 @@ from meshnode.git.read.commit_sources import CommitSources
 from meshnode.ports import Commit, ObjectKind, TagObject
 from meshnode.rpc.content.object_reads import ObjectRead, ObjectReads
 from meshnode.rpc.content.ref_cursors import RefCursors
-from meshnode.rpc.content.ref_selection import RefSelections, commits_of, held_by, query_of
+from meshnode.rpc.content.ref_selection import RefSelections, held_by, query_of
 from meshnode.rpc.pipeline.call import Answer, Call
 from meshnode.rpc.pipeline.forward import Forwarder, Route
 from meshnode.rpc.pipeline.walk_token import digest_of_question
@@ -100,7 +100,9 @@ class RefListings:
                 answer.refs.extend(reference_message(snapshot, name) for name in names[start : start + SLICE])
                 await asyncio.sleep(0)
             if request.divergence_base:
-                found = await self._divergences(read, request.divergence_base, await commits_of(read, names))
+                found = await self._divergences(
+                    read, request.divergence_base, await self._selections.commits_of(read, names)
+                )
                 answer.divergences.extend(found[name] for name in names)
             return answer
 
@@ -135,7 +137,7 @@ class RefListings:
                 filter_=request.filter,
             )
             names, token = self._page(request, read, place, await self._selections.names(read, query), size)
-            oids = await commits_of(read, names)
+            oids = await self._selections.commits_of(read, names)
             commits = await self._commits(read, oids)
             default = symbolic_target(snapshot.refs[HEAD]) if HEAD in snapshot.refs else None
             branches = [
@@ -221,7 +223,7 @@ class RefListings:
     ) -> list[ref_pb2.Tag]:
         """Tags without their objects."""
         snapshot = read.view.snapshot
-        oids = await commits_of(read, names)
+        oids = await self._selections.commits_of(read, names)
         commits = await self._commits(read, oids)
         return [
             ref_pb2.Tag(

@@ -7,7 +7,6 @@ What a snapshot gives for one question is kept, so that later pages do not walk 
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -29,8 +28,6 @@ from meshnode.wire.refs import resolve
 KEPT_MAX: Final = 64
 NAMES_KEPT_MAX: Final = 4_000_000
 """Names that are kept over all selections, about 10 bytes each: the names are the snapshot's."""
-SLICE: Final = 5_000
-"""References looked at before the loop runs again: about 1 ms."""
 ALL: Final = "refs/"
 
 
@@ -82,42 +79,49 @@ class RefSelections:
             self._kept.put(key, names)
         return names
 
+    async def commits_of(self, read: ObjectRead, names: Sequence[RefName]) -> dict[RefName, ObjectId | None]:
+        """The commit that each reference of a page leads to; None for what leads to another object or nowhere."""
+        held = _held(read.view.snapshot, names)
+        commits = await self._tags.targets(read.key, [*filter(None, held)])
+        return dict(zip(names, map(commits.get, held), strict=True))
+
     async def _make(self, read: ObjectRead, query: RefQuery) -> Sequence[RefName]:
         snapshot = read.view.snapshot
         names: Sequence[RefName] = await in_background(len(snapshot.refs), _chosen, snapshot, query)
         if query.is_filtered:
             names = await self._filtered(read, query, names)
-        if query.is_descending:
-            names = names[::-1]
         if query.is_by_date:
-            names = await self._by_date(read, query, names)
-        return names
+            return await self._by_date(read, query, names)
+        return names[::-1] if query.is_descending else names
 
     async def _filtered(self, read: ObjectRead, query: RefQuery, names: Sequence[RefName]) -> Sequence[RefName]:
-        commits = await commits_of(read, names)
-        passing = {oid for oid in commits.values() if oid is not None}
+        held = await in_background(len(names), _held, read.view.snapshot, names)
+        commits = await self._tags.targets(read.key, [*filter(None, held)])
+        passing = set(commits.values())
         if query.merged_into is not None:
-            passing &= await self._ancestry.merged(read.key, query.merged_into, passing)
+            passing = await self._ancestry.merged(read.key, query.merged_into, passing)
         if query.not_merged_into is not None:
             passing -= await self._ancestry.merged(read.key, query.not_merged_into, passing)
         if query.contains is not None:
-            passing &= await self._ancestry.containing(read.key, query.contains, passing)
+            passing = await self._ancestry.containing(read.key, query.contains, passing)
         if query.not_contains is not None:
             passing -= await self._ancestry.containing(read.key, query.not_contains, passing)
-        return [name for name in names if commits[name] in passing]
+        return await in_background(
+            len(names), lambda: [name for name, oid in zip(names, held, strict=True) if commits.get(oid) in passing]
+        )
 
     async def _by_date(self, read: ObjectRead, query: RefQuery, names: Sequence[RefName]) -> Sequence[RefName]:
         held = await in_background(len(names), _held, read.view.snapshot, names)
-        dates = await self._tags.dates(read.key, [oid for oid in held.values() if oid])
-        return await in_background(len(names), _sorted_by_date, held, dates, query.is_descending)
+        dates = await self._tags.dates(read.key, [*filter(None, held)])
+        return await in_background(len(names), _sorted_by_date, names, held, dates, query.is_descending)
 
 
-def _chosen(snapshot: RefsSnapshot, query: RefQuery) -> list[RefName]:
+def _chosen(snapshot: RefsSnapshot, query: RefQuery) -> Sequence[RefName]:
     """The names that have the prefix and match the patterns."""
     everything = snapshot.names or sorted(name for name in snapshot.refs if name.startswith(ALL))
     first, end = (bisect_left(everything, text) for text in (query.prefix, f"{query.prefix}\U0010ffff"))
     within = everything[first:end]
-    return [within[index] for index in select(within, query.patterns)]
+    return [within[index] for index in select(within, query.patterns)] if query.patterns else within
 
 
 def held_by(snapshot: RefsSnapshot, name: RefName) -> ObjectId:
@@ -125,31 +129,16 @@ def held_by(snapshot: RefsSnapshot, name: RefName) -> ObjectId:
     return ObjectId(resolve(snapshot, name) or "")
 
 
-def _held(snapshot: RefsSnapshot, names: Sequence[RefName]) -> dict[RefName, ObjectId]:
-    return {name: held_by(snapshot, name) for name in names}
+def _held(snapshot: RefsSnapshot, names: Sequence[RefName]) -> list[ObjectId]:
+    return [held_by(snapshot, name) for name in names]
 
 
 def _sorted_by_date(
-    held: Mapping[RefName, ObjectId],
-    dates: Mapping[ObjectId, int],
-    is_descending: bool,
+    names: Sequence[RefName], held: Sequence[ObjectId], dates: Mapping[ObjectId, int], is_descending: bool
 ) -> list[RefName]:
-    """References by the dates of what they hold, those of one date by name."""
-    sign = -1 if is_descending else 1
-    return sorted(held, key=lambda name: (sign * dates.get(held[name], 0), name))
-
-
-async def commits_of(read: ObjectRead, names: Sequence[RefName]) -> dict[RefName, ObjectId | None]:
-    """The commit that each reference leads to; None for what leads to another object or nowhere."""
-    held: dict[RefName, ObjectId] = {}
-    for number, name in enumerate(names):
-        held[name] = held_by(read.view.snapshot, name)
-        if number % SLICE == 0:
-            await asyncio.sleep(0)
-    oids = list(dict.fromkeys(oid for oid in held.values() if oid))
-    infos = await read.source.objects.look_up(read.key, [f"{oid}^{{commit}}" for oid in oids])
-    found = {oid: info.oid for oid, info in zip(oids, infos, strict=True) if info is not None}
-    return {name: found.get(oid) for name, oid in held.items()}
+    """References by the dates of what they hold; those of one date keep their order. A sort lets no other thread run, so it compares numbers only."""
+    times = [dates.get(oid, 0) for oid in held]
+    return [names[index] for index in sorted(range(len(names)), key=times.__getitem__, reverse=is_descending)]
 
 
 async def query_of(
