@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
-from meshnode.base.errors import Corrupt, InvalidRequest
+from meshnode.base.errors import Corrupt, InvalidRequest, ReplicaBehind
 from meshnode.base.ids import NodeId, RoundId
 from meshnode.core.nodes import NodeState
 from tests.sim.memory_cluster import MAIN, MemoryCluster
@@ -170,13 +171,10 @@ def test_replicas_that_are_all_damaged_are_replaced_by_its_copy(what: str) -> No
 
 
 def test_it_is_asked_where_no_replica_can_give_its_objects() -> None:
-    async def fail(*_: object) -> None:
-        raise Corrupt("a pack is damaged")
-
     async def story(cluster: MemoryCluster) -> None:
         await with_reader(cluster)
         for node in ("n2", "n3"):
-            cluster.engine(node).participant.snapshot = fail
+            cluster.engine(node).participant.snapshot = AsyncMock(side_effect=Corrupt("a pack is damaged"))
         await cluster.crash("n1")
         cluster.nodes[NodeId("n1")].disk.replicas.clear()
         await cluster.restart("n1")
@@ -185,7 +183,8 @@ def test_it_is_asked_where_no_replica_can_give_its_objects() -> None:
     play(story)
 
 
-def test_the_only_replica_takes_its_damaged_copy_back_where_it_dies_before_the_repair() -> None:
+@pytest.mark.parametrize("is_dead", [True, False])
+def test_the_only_replica_takes_its_damaged_copy_back_where_it_fails_before_the_repair(is_dead: bool) -> None:
     async def story(cluster: MemoryCluster) -> None:
         await with_reader(cluster)
         await cluster.engine("n1").moves.set_factor(1, (await placed(cluster)).partition)
@@ -195,11 +194,15 @@ def test_the_only_replica_takes_its_damaged_copy_back_where_it_dies_before_the_r
         repairer = cluster.engine(only).repairer
         set_aside = repairer.set_aside
 
-        async def beside_a_death(*arguments: object) -> str:
-            await cluster.crash("n4")
+        async def beside_a_failure(*arguments: object) -> str:
+            cluster.engine("n4").participant.snapshot = AsyncMock(
+                side_effect=ReplicaBehind("not known to be consistent")
+            )
+            if is_dead:
+                await cluster.crash("n4")
             return await set_aside(*arguments)
 
-        repairer.set_aside = beside_a_death
+        repairer.set_aside = beside_a_failure
         assert (await cluster.engine(only).damaged.take_out((await cluster.record(NAME)).key, DAMAGE)).is_out
         await until_has(cluster, only, oid(1))
         assert (await copy_at(cluster, only)).problems == [DAMAGE]

@@ -154,8 +154,9 @@ class Repairer:
                     except NotWholeError as damage:
                         self._on_damaged(key, str(damage))
                         raise ReplicaBehind(REPLACED, node=self._own) from damage
-                    except Corrupt:
-                        if not await self._put_back(key, at.record, state):
+                    except MeshError as error:
+                        is_last = isinstance(error, Corrupt) or not consistent_nodes(at.record, at.partition)
+                        if not (is_last and await self._put_back(key, at.record, state)):
                             raise
         return False
 
