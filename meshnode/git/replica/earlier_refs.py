@@ -5,6 +5,7 @@ Rule: none is given whose objects may be missing. A replica that was repaired ha
 
 from __future__ import annotations
 
+import asyncio
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -23,6 +24,8 @@ GENERATIONS_KEPT_MAX: Final = 1_000
 ROUNDS_MAX: Final = 5_000
 EDITS_MAX: Final = 50_000
 """No more of either is taken back."""
+PORTION: Final = 1_000
+"""Objects looked up before the loop runs again."""
 
 
 class EarlierRefs:
@@ -64,10 +67,14 @@ class EarlierRefs:
         edits = await in_background(size, plan_undo, rounds)
         oids = await in_background(len(edits), oids_among, [edit.new for edit in edits if edit.new])
         tagged: dict[str | None, ObjectId] = {}
-        for oid, info in zip(oids, await self._objects.look_up(key, [f"{oid}^{{}}" for oid in oids]), strict=True):
-            if info is None:
-                return None
-            if info.oid != oid:
-                tagged[oid] = info.oid
+        for start in range(0, len(oids), PORTION):
+            portion = oids[start : start + PORTION]
+            infos = await self._objects.look_up(key, [f"{oid}^{{}}" for oid in portion])
+            for oid, info in zip(portion, infos, strict=True):
+                if info is None:
+                    return None
+                if info.oid != oid:
+                    tagged[oid] = info.oid
+            await asyncio.sleep(0)
         peeled = {edit.name: tagged[edit.new] for edit in edits if edit.new in tagged}
         return await in_background(len(now.refs) + len(edits), snapshot_after, now, generation, edits, peeled)
