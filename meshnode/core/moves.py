@@ -85,7 +85,7 @@ class AwaitNode:
 
 @dataclass(frozen=True, slots=True)
 class Retire:
-    """Have one replica less: `node` goes."""
+    """Have only the target's replicas: all others go, of which `node` is the one that people are told of."""
 
     node: NodeId
 
@@ -131,7 +131,7 @@ def plan_step(
         return Withdraw(unwanted[0])
     if not partition.target:
         return None
-    exits = [node for node in partition.replicas if node not in partition.target]
+    exits = _exits_of(partition)
     entering = next_to_enter(partition, away)
     if entering is not None:
         if entering in away:
@@ -146,12 +146,11 @@ def plan_step(
         return Swap(entering, None if is_growing or not exits else _first_to_go(exits, entering, tally, zones, away))
     if exits:
         node = _first_to_go(exits, None, tally, zones, away)
-        staying = [other for other in partition.replicas if other != node]
-        left = sum(tally.listing(other) for other in staying)
+        left = sum(tally.listing(other) for other in partition.target)
         if left:
             return AwaitRepair(node, left)
-        silent = [other for other in staying if other in away]
-        return AwaitNode(silent[0], 0) if silent and node not in away else Retire(node)
+        silent = [other for other in nodes_needed(partition, Retire(node), away) if other in away]
+        return AwaitNode(silent[0], 0) if silent else Retire(node)
     return Finish()
 
 
@@ -168,8 +167,8 @@ def nodes_needed(partition: Partition, step: Step, away: Collection[NodeId]) -> 
     match step:
         case Join(node) | Swap(node, _):
             return (node,)
-        case Retire(node) if node not in away:
-            return tuple(other for other in partition.replicas if other != node)
+        case Retire() if any(node not in away for node in _exits_of(partition)):
+            return partition.target
         case _:
             return ()
 
@@ -204,12 +203,12 @@ def partition_after(partition: Partition, step: Step) -> Partition:
                     epoch=partition.epoch + 1,
                 )
             )
-        case Retire(node):
+        case Retire():
             return _ended_if_reached(
                 replace(
                     partition,
-                    replicas=_without(partition.replicas, node),
-                    leaving=_with(partition.leaving, node),
+                    replicas=tuple(node for node in partition.replicas if node in partition.target),
+                    leaving=tuple(dict.fromkeys((*partition.leaving, *_exits_of(partition)))),
                     epoch=partition.epoch + 1,
                 )
             )
@@ -246,8 +245,7 @@ def is_moving(partition: Partition) -> bool:
 
 def is_counted_on_soon(partition: Partition) -> bool:
     """Whether a copy may be taken away next because of those on the others: by a `Swap`, a `Retire`, or a node that has left."""
-    is_retiring = bool(partition.target) and set(partition.target) < set(partition.replicas)
-    return bool(partition.joining or partition.leaving) or is_retiring
+    return bool(partition.joining or partition.leaving) or _is_retiring(partition)
 
 
 def choose_turns(
@@ -285,7 +283,7 @@ def _check_fits(partition: Partition, step: Step) -> None:
             is_fit = node in partition.listed and predecessor not in partition.target
             is_fit = is_fit and (predecessor is None or predecessor in partition.replicas)
         case Retire(node):
-            is_fit = node in partition.replicas and node not in partition.target and len(partition.replicas) > 1
+            is_fit = node in _exits_of(partition) and _is_retiring(partition)
         case Finish():
             is_fit = set(partition.replicas) == set(partition.target) and not partition.joining
         case Fill() | AwaitRepair() | AwaitNode():
@@ -299,6 +297,14 @@ def _check_fits(partition: Partition, step: Step) -> None:
 def _ended_if_reached(partition: Partition) -> Partition:
     is_reached = set(partition.replicas) == set(partition.target) and not partition.joining
     return replace(partition, target=(), listed=()) if is_reached else partition
+
+
+def _exits_of(partition: Partition) -> list[NodeId]:
+    return [node for node in partition.replicas if node not in partition.target]
+
+
+def _is_retiring(partition: Partition) -> bool:
+    return bool(partition.target) and set(partition.target) < set(partition.replicas)
 
 
 def _first_to_go(

@@ -25,7 +25,7 @@ from meshnode.core import keys
 from meshnode.core.nodes import NodeState
 from meshnode.core.partition import Partition
 from meshnode.ports import Consistency, Put
-from tests.sim.memory_cluster import PARTITIONS, MemoryCluster
+from tests.sim.memory_cluster import MOVES, PARTITIONS, MemoryCluster
 from tests.sim.moves import Clients, Watcher, fail_disk
 from tests.sim.virtual_time import run_virtual
 
@@ -491,3 +491,27 @@ async def wait_until_listed_nowhere(cluster: MemoryCluster, name: str) -> None:
     while (await cluster.record(name)).inconsistent:
         assert cluster.clock.monotonic_ms() < deadline, await cluster.record(name)
         await cluster.clock.sleep(100)
+
+
+def test_the_factor_is_lowered_past_two_replicas_that_are_dead() -> None:
+    async def story() -> None:
+        cluster = MemoryCluster([f"n{number}" for number in range(1, 6)], rebalance=MOVES)
+        await cluster.start()
+        try:
+            number = (await cluster.create("n1", "team/app")).record.partition
+            await cluster.engine("n1").moves.set_factor(5, number)
+            await cluster.clock.sleep(60_000)
+            assert len((await cluster.partition(number)).replicas) == 5
+            for node in ("n4", "n5"):
+                await cluster.crash(node)
+            await cluster.clock.sleep(30_000)
+            await cluster.set_ref("n1", "team/app", "1" * 40)
+            await cluster.engine("n1").moves.set_factor(3, number)
+            await cluster.clock.sleep(60_000)
+            assert sorted((await cluster.partition(number)).replicas) == ["n1", "n2", "n3"]
+            await cluster.crash("n3")
+            await cluster.set_ref("n1", "team/app", "2" * 40)
+        finally:
+            await cluster.stop()
+
+    run_virtual(story())

@@ -68,10 +68,13 @@ def test_more_replicas_come_one_by_one_and_nobody_goes() -> None:
     assert end.leaving == ()
 
 
-def test_fewer_replicas_retire_one_by_one() -> None:
-    steps, end = walk(moving(N1, N2, N3, replicas=(N1, N2, N3, N4, N5)))
-    assert steps == [Retire(N4), Retire(N5)]
-    assert end.replicas == (N1, N2, N3)
+def test_fewer_replicas_retire_together_whatever_records_say_of_them() -> None:
+    fewer = moving(N1, N2, N3, replicas=(N1, N2, N3, N4, N5))
+    steps, end = walk(fewer)
+    assert steps == [Retire(N4)]
+    assert (end.replicas, end.leaving) == ((N1, N2, N3), (N4, N5))
+    assert plan_step(fewer, Tally(records=10, listings={N4: 9, N5: 9}), ZONES, {N4, N5}) == Retire(N4)
+    assert plan_step(fewer, QUIET, ZONES, {N1, N4}) == AwaitNode(N1, 0), "n5 stays while n1 is away"
 
 
 def test_whoever_most_records_list_goes_first_then_one_of_the_same_zone() -> None:
@@ -119,14 +122,25 @@ def test_a_target_that_is_reached_already_is_only_taken_off() -> None:
 
 @pytest.mark.parametrize(
     "step",
-    [Swap(N4, N3), Join(N1), Join(N5), ListEverywhere(N4), Withdraw(N4), Retire(N1), Retire(N5), Finish(), Fill(N4, 1)],
+    [
+        Swap(N4, N3),
+        Join(N1),
+        Join(N5),
+        ListEverywhere(N4),
+        Withdraw(N4),
+        Retire(N1),
+        Retire(N3),
+        Retire(N5),
+        Finish(),
+        Fill(N4, 1),
+    ],
 )
 def test_a_step_that_does_not_fit_is_a_defect(step: Step) -> None:
     with pytest.raises(InvariantViolated):
         partition_after(moving(N1, N2, N4), step)
 
 
-def test_of_every_target_from_every_start_each_step_changes_one_replica_and_can_keep_its_quorum() -> None:
+def test_of_every_target_from_every_start_each_step_brings_one_replica_at_most_and_can_keep_its_quorum() -> None:
     nodes = (N1, N2, N3, N4, N5)
     sets = {frozenset(some) for size in range(1, 6) for some in permutations(nodes, size)}
     for start in sets:
@@ -139,7 +153,7 @@ def test_of_every_target_from_every_start_each_step_changes_one_replica_and_can_
                     set(partition.replicas) - set(after.replicas),
                 )
                 assert len(came) <= 1
-                assert len(went) <= 1
+                assert len(went) <= 1 if came or not went else set(after.replicas) == end
                 assert len(after.replicas) >= min(len(start), len(end))
                 kept = set(partition.replicas) & set(after.replicas)
                 assert came or len(kept) >= quorum_size(len(after.replicas))
@@ -192,7 +206,9 @@ def test_nothing_rests_on_a_node_that_does_not_answer() -> None:
     fewer = moving(N1, N2)
     assert plan_step(fewer, QUIET, ZONES, {N2}) == AwaitNode(N2, 0), "n3 stays while n2 is away"
     assert plan_step(fewer, QUIET, ZONES, {N3}) == Retire(N3)
-    assert plan_step(moving(N1, replicas=(N1, N2, N3)), QUIET, ZONES, {N3}) == Retire(N3), "the one that is away first"
+    assert plan_step(moving(N1, replicas=(N1, N2, N3)), QUIET, ZONES, {N3}) == Retire(N3), (
+        "the one that is away is named"
+    )
 
 
 def test_a_step_names_the_leases_of_whom_it_counts_on() -> None:
