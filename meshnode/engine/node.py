@@ -229,6 +229,7 @@ class NodeEngine:
             on_doubt=self._on_doubt,
             on_pack=self._on_pack,
             on_edits=self._on_edits,
+            on_created=self._on_created,
             activity=self.activity,
             ready=self._make_ready,
             note_new=self._on_new,
@@ -581,6 +582,9 @@ class NodeEngine:
 
     def _is_repair_waiting(self, key: ReplicaKey) -> bool:
         return self.repairs.is_waiting(key)
+
+    def _on_created(self, key: ReplicaKey) -> None:
+        self.departure.note_created(key)
 
     def _on_left(self) -> None:
         self.departure.look_again()

@@ -367,3 +367,19 @@ def test_what_was_deleted_while_a_node_was_out_of_the_partition_goes_when_it_is_
         assert key not in copy or copy[key].state.is_deleted
 
     play(story, rebalance=replace(MOVES, drop_after_ms=600_000))
+
+
+def test_a_copy_goes_that_a_leader_made_at_a_node_which_had_left_unknown_to_it() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        before = await want(cluster, None, "n4")
+        await until_copies(cluster, "n1", "n2", "n3", "n4")
+        await want(cluster, 0)
+        await cluster.clock.sleep(60_000)
+        cluster.engine("n1").membership.partition = lambda number: replace(before, partition=number)
+        key = (await cluster.create("n1", "demo/late")).record.key
+        await cluster.clock.sleep(20)
+        assert key in cluster.nodes[N4].disk.replicas
+        await cluster.clock.sleep(60_000)
+        assert key not in cluster.nodes[N4].disk.replicas
+
+    play(story)

@@ -62,6 +62,12 @@ class Departure:
         """Look soon: a family has got a partition of its own, or everything is looked at again."""
         self._seen = -1
 
+    def note_created(self, key: ReplicaKey) -> None:
+        """Look soon where a new replica has no place here: its leader may not have heard that this node has left."""
+        partition = self.membership.partitions().get(self.records.partition_of(key))
+        if partition is not None and self.site.own not in partition.members:
+            self.look_again()
+
     async def _run_forever(self) -> None:
         while True:
             await elapse(self.site.clock, lambda: max(100, self.settings.drop_after_ms // 4))

@@ -83,6 +83,7 @@ class Replicas:
         on_doubt: Callable[[ReplicaKey, str], None],
         on_pack: Callable[[ReplicaKey, bool], None],
         on_edits: Callable[[ReplicaKey], None],
+        on_created: Callable[[ReplicaKey], None],
         activity: NodeActivity,
         ready: Callable[[ReplicaKey], Awaitable[None]],
         note_new: Callable[[ReplicaKey], None],
@@ -93,6 +94,7 @@ class Replicas:
         """
         self.note_pack = on_pack
         self._on_edits = on_edits
+        self._on_created = on_created
         self.ready = ready
         """Called with a replica before anything is done with it, and before its lock is taken; returns when it may be
         used."""
@@ -190,6 +192,7 @@ class Replicas:
                         if self.activity.was_here(key):
                             self._on_repair(key, "created again by messages that came late")  # deleted since, perhaps
                         self.activity.note_consistent(key)
+                        self._on_created(key)
                     log.debug("round_applied", extra={"round": round_.round_id, "generation": generation})
                 case rules.Drop(round_id):
                     await self.disk.store.discard(key, round_id)
