@@ -208,3 +208,16 @@ def test_the_only_replica_takes_its_damaged_copy_back_where_it_fails_before_the_
         assert (await copy_at(cluster, only)).problems == [DAMAGE]
 
     play(story)
+
+
+def test_its_refusal_does_not_hide_that_no_replica_can_give_its_objects() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await with_reader(cluster)
+        for node, error in (("n2", Corrupt), ("n3", Corrupt), ("n4", ReplicaBehind)):
+            cluster.engine(node).participant.snapshot = AsyncMock(side_effect=error("not from here"))
+        (await copy_at(cluster, "n1")).problems.append(DAMAGE)
+        assert (await cluster.engine("n1").damaged.take_out((await cluster.record(NAME)).key, DAMAGE)).is_out
+        await until_has(cluster, "n1", oid(1))
+        assert (await copy_at(cluster, "n1")).problems == [DAMAGE]
+
+    play(story)

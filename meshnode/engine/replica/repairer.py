@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -305,10 +306,13 @@ class Repairer:
         try:
             await self._fetch(record.key, record, state, sources, may_fetch=may_fetch)
         except Corrupt:
-            others = tuple(node for node in await self.sources.proven(record, partition) if node not in sources)
-            if not others:
-                raise
-            await self._fetch(record.key, record, state, others, may_fetch=may_fetch)
+            with suppress(MeshError):  # the damage is what the caller acts on
+                if others := tuple(
+                    node for node in await self.sources.proven(record, partition) if node not in sources
+                ):
+                    await self._fetch(record.key, record, state, others, may_fetch=may_fetch)
+                    return
+            raise
 
     async def _fetch(
         self,
