@@ -433,6 +433,7 @@ class NodeEngine:
             age=self.age,
             pace=self._pace,
             settings=rebalance,
+            on_dropped=self.sweeper.note_dropped,
         )
         self.usage = UsageReporter(
             site=self.site,
@@ -623,4 +624,4 @@ class NodeEngine:
         self.activity.note_resting(is_resting=not is_listed or not self.membership.is_available(self.own))
         self.format_note.note(self.membership.settings().format_level)
         self.read_replica_notes.note(list(self.membership.partitions().values()))
-        self.sweeper.want_sweep()
+        self.sweeper.note_cluster_changed()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
@@ -84,6 +86,21 @@ async def until_copies(cluster: MemoryCluster, *names: str) -> None:
     while await copies(cluster) != set(names):
         assert cluster.clock.monotonic_ms() < deadline, await copies(cluster)
         await cluster.clock.sleep(200)
+
+
+@contextmanager
+def held(owner: object, method: str) -> Iterator[asyncio.Event]:
+    """Calls of a method wait until the block ends; the event tells of the first."""
+    is_reached, is_free, call = asyncio.Event(), asyncio.Event(), getattr(owner, method)
+
+    async def wait_first(*arguments):
+        is_reached.set()
+        await is_free.wait()
+        return await call(*arguments)
+
+    setattr(owner, method, wait_first)
+    yield is_reached
+    is_free.set()
 
 
 def test_it_is_filled_gets_every_write_and_answers_verified_reads_at_once() -> None:
@@ -299,6 +316,36 @@ def test_a_damaged_one_is_replaced_and_no_record_hears_of_it() -> None:
         await until_has(cluster, "n4", oid(1))
         assert len(cluster.nodes[N4].disk.damaged) == 1
         assert await cluster.record(NAME) == record
+
+    play(story)
+
+
+def test_one_that_leaves_and_returns_while_its_sweep_waits_is_filled_again() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await want(cluster, None, "n4")
+        await until_copies(cluster, "n1", "n2", "n3", "n4")
+        await cluster.clock.sleep(2 * SETTINGS.repair_sweep_ms)
+        with held(cluster.engine("n4").sweeper, "sweep"):
+            await want(cluster, 0)
+            await until_copies(cluster, "n1", "n2", "n3")
+            await want(cluster, None, "n4")
+            await cluster.clock.sleep(1_000)
+        await until_copies(cluster, "n1", "n2", "n3", "n4")
+
+    play(story)
+
+
+def test_one_that_returns_while_its_copy_is_being_dropped_is_filled_again() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await want(cluster, None, "n4")
+        await until_copies(cluster, "n1", "n2", "n3", "n4")
+        with held(cluster.engine("n4").replicas.disk.store, "drop") as is_reached:
+            await want(cluster, 0)
+            await is_reached.wait()
+            await want(cluster, None, "n4")
+            await cluster.clock.sleep(2 * SETTINGS.repair_sweep_ms)
+        await cluster.clock.sleep(100)
+        await until_copies(cluster, "n1", "n2", "n3", "n4")
 
     play(story)
 

@@ -146,9 +146,9 @@ class RepositoryIndex:
         return self._partitions
 
     def residents_of(self, partition: PartitionId) -> AbstractSet[bytes]:
-        """The ids of a partition's repositories, deleted ones that are kept among them."""
-        residents = self._partitions.get(partition, _NONE)
-        return residents.ids | residents.deleted if residents.deleted else residents.ids
+        """The ids of a partition's repositories: also deleted ones that are kept, and what a reading under way has found."""
+        known, coming = self._partitions.get(partition, _NONE), (self._coming or {}).get(partition, _NONE)
+        return known.ids.union(known.deleted, coming.ids, coming.deleted)
 
     def knows(self, repository: bytes) -> bool:
         """Whether this is the id of one of them."""

@@ -12,6 +12,7 @@ than a quorum; it may be all that helps. Every change in the cluster sets off a 
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from dataclasses import field
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, NotFound, OutcomeUnknown, RepositoryNotFound
@@ -50,6 +51,7 @@ class Departure:
     age: CatalogAge
     pace: FillPace
     settings: RebalanceSettings
+    on_dropped: Callable[[ReplicaKey], None]
     _out_since_ms: dict[PartitionId, int] = field(default_factory=dict)
     _seen: int = field(default=-1, init=False)
     """The membership by which nothing was left to drop; -1: something may be."""
@@ -148,6 +150,7 @@ class Departure:
         if is_gone:
             self.activity.note_gone(key)
             self.replicas.readers.forget(key)
+            self.on_dropped(key)
             log.info("copy_dropped", extra={"repository": key.repository, "partition": at.partition.partition})
             await self.pace.give_way(key, since_ms=since_ms)
         elif at.partition.partition != key.home:

@@ -97,17 +97,22 @@ class Sweeper:
         """Partitions as they were when this node's roles were looked at last."""
         self._entered: set[PartitionId] = set()
         """Partitions that this node has come to, and whose copies on its disk are not among `_open` yet."""
-        self._seen = -1
         self._is_wanted = asyncio.Event()
 
     def start(self) -> None:
         """Begin to look."""
-        self._note_roles()
         self._site.supervisor.keep("repair-sweep", self._sweep_forever)
 
-    def want_sweep(self) -> None:
-        """Look soon: the cluster has changed."""
+    def note_cluster_changed(self) -> None:
+        """Look soon. Roles are compared at once: this node may leave a partition and return while one sweep lasts."""
+        self._note_roles()
         self._is_wanted.set()
+
+    def note_dropped(self, key: ReplicaKey) -> None:
+        """A copy is gone. This node may have returned to its partition while it went, and found it still there."""
+        partition = self._membership.partitions().get(self._records.partition_of(key))
+        if partition is not None and self._site.own in partition.members:
+            self._open[key.repository] = None
 
     # ------------------------------------------------------------ what is to be looked at
 
@@ -144,9 +149,6 @@ class Sweeper:
 
     def _note_roles(self) -> None:
         """Have everything looked at in partitions that this node has another role in than before."""
-        if self._membership.version == self._seen:
-            return
-        self._seen = self._membership.version
         before, self._partitions = self._partitions, self._membership.partitions()
         for number, partition in self._partitions.items():
             former = before.get(number)
@@ -159,17 +161,18 @@ class Sweeper:
 
     async def _note_former_copies(self) -> None:
         """Have copies looked at that are left of an earlier time in a partition: what was deleted since is no resident of it."""
-        if not (entered := frozenset(self._entered)):
+        entered, self._entered = self._entered, set()
+        if not entered:
             return
         try:
             keys = await self._replicas.disk.store.list_replicas(self._records.homes_of(entered))
         except MeshError as error:  # no other repair waits for it
+            self._entered |= entered
             log.warning("sweep_postponed", extra={"error": str(error)})
             return
         for key in keys:
             if self._records.partition_of(key) in entered:
                 self._open.setdefault(key.repository, None)
-        self._entered -= entered
 
     def _is_new_here(self, partition: Partition, former: Partition | None) -> bool:
         """Whether this node has replicas in a partition and had none before, or they count now and did not, or the reverse."""
@@ -193,7 +196,7 @@ class Sweeper:
             try:
                 await self.sweep()
                 if self._resting and not self._activity.is_busy():
-                    self.want_sweep()
+                    self._is_wanted.set()
             except CatalogUnavailable as error:
                 log.warning("sweep_postponed", extra={"error": str(error)})
             await rest(clock, REST_FACTOR, since_ms=began_ms)
@@ -207,7 +210,6 @@ class Sweeper:
 
         A record or replica that cannot be read keeps none of the others from it.
         """
-        self._note_roles()
         await self._note_former_copies()
         self._handed = {repository: key for repository, key in self._handed.items() if self._is_waiting(key)}
         count = BUSY_PAGE if self._activity.is_busy() else max(KEYS_AT_ONCE, len(self._open) - len(self._handed))

@@ -124,3 +124,11 @@ def test_a_deleted_repository_that_is_kept_is_looked_after_and_not_counted() -> 
     assert not index.knows(NAME)
     again, _ = an_index(hidden)
     assert again.residents_of(PARTITION) == {NAME}
+
+
+def test_what_a_second_reading_has_found_is_a_resident_before_that_ends() -> None:
+    """Nothing else would tell of it to a node that comes to the partition meanwhile."""
+    index, _ = an_index(a_record())
+    index.restarted()
+    take(index, a_record(repository=RepositoryId("b" * 32)))
+    assert index.residents_of(PARTITION) == {NAME, bytes.fromhex("b" * 32)}
