@@ -406,8 +406,15 @@ class Clients:
         views: list[ReadView] = []
 
         async def attempt(engine: NodeEngine) -> Answer:
+            torn = [key for key, replica in self._world.disks[node].replicas.items() if replica.is_unreadable]
+            unnoticed = [key.repository for key in torn if not engine.activity.is_damaged(key)]
             try:
                 views.append(await engine.reads.view(RepositoryName(name), consistency))
+            except Corrupt as damage:
+                # A read that needs no catalog waits for no first look. Servers pass it on to another node then.
+                if level is ConsistencyLevel.VERIFIED or damage.fields.get("repository") not in unnoticed:
+                    raise
+                return Answer(Ending.REFUSED, "it is the first to meet a torn replica")
             except RepositoryNotFound:
                 if level is ConsistencyLevel.VERIFIED and led and auditor.name_now(name) == (led, changes):
                     auditor.violate(f"{node} does not find {name}, which was there all the time")

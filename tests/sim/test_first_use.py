@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from meshnode.base.errors import MeshError
+from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import NodeId, PartitionId, RepositoryName
 from meshnode.core.keys import online_key, partition_key, record_key
 from meshnode.core.nodes import decode_online
@@ -21,7 +21,8 @@ from meshnode.engine.replica.first_look import FirstLook
 from meshnode.engine.replica.recovery import Recovery
 from meshnode.engine.replica.run_notes import INTERVAL_MS
 from meshnode.engine.replica.sweep import Sweeper
-from meshnode.ports import Compare, Put
+from meshnode.ports import Compare, Consistency, ConsistencyLevel, Put
+from tests.sim.held_calls import held
 from tests.sim.memory_cluster import MemoryCluster
 from tests.sim.test_catalog_age import Backup
 from tests.sim.test_cluster import A, B, play
@@ -356,5 +357,29 @@ def test_the_look_at_all_that_rests_gives_way_to_many_writes_and_ends_all_the_sa
         await cluster.clock.sleep(len(RESTING) * sweep_ms)
         assert not await is_looking(cluster, "n3")
         writing.cancel()
+
+    play(story)
+
+
+@pytest.mark.parametrize("step", ["_try", "_can_answer", "_replace"])
+def test_damage_that_a_read_and_the_first_look_both_meet_does_not_cost_the_new_copy(step: str) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        name = RepositoryName(RESTING[7])
+        await rest(cluster)
+        await cluster.crash("n3")
+        replica_of(cluster, "n3", name).is_unreadable = True
+        engine = await cluster.restart("n3")
+        with held(engine.damaged, step) as is_reached:
+            with pytest.raises(Corrupt):
+                await engine.reads.view(name, Consistency(ConsistencyLevel.ANY))
+            await is_reached.wait()
+            await cluster.clock.sleep(LONG_MS)
+            record = await cluster.wait_until_consistent(name)
+            filled = replica_of(cluster, "n3", name)
+            assert not filled.is_unreadable
+        await cluster.clock.sleep(LONG_MS)
+        assert replica_of(cluster, "n3", name) is filled
+        assert await cluster.record(name) == record
+        assert not engine.activity.troubles()
 
     play(story)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 import pytest
@@ -26,6 +24,7 @@ from meshnode.core.partition import Partition, encode_partition
 from meshnode.engine.ground.membership import REFRESH_MS
 from meshnode.engine.write import shipping
 from meshnode.ports import Consistency, Put
+from tests.sim.held_calls import held
 from tests.sim.memory_cluster import MOVES, SETTINGS, MemoryCluster
 from tests.sim.virtual_time import run_virtual
 
@@ -86,21 +85,6 @@ async def until_copies(cluster: MemoryCluster, *names: str) -> None:
     while await copies(cluster) != set(names):
         assert cluster.clock.monotonic_ms() < deadline, await copies(cluster)
         await cluster.clock.sleep(200)
-
-
-@contextmanager
-def held(owner: object, method: str) -> Iterator[asyncio.Event]:
-    """Calls of a method wait until the block ends; the event tells of the first."""
-    is_reached, is_free, call = asyncio.Event(), asyncio.Event(), getattr(owner, method)
-
-    async def wait_first(*arguments):
-        is_reached.set()
-        await is_free.wait()
-        return await call(*arguments)
-
-    setattr(owner, method, wait_first)
-    yield is_reached
-    is_free.set()
 
 
 def test_it_is_filled_gets_every_write_and_answers_verified_reads_at_once() -> None:

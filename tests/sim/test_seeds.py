@@ -35,6 +35,8 @@ FAILED_ONCE: Final = {
     4028770: "a node that comes to join while it starts takes its old copy for one that was believed in, and sets it aside",
     4044132: "the planner rests after a change whose outcome nobody knew",
     4047345: "a configuration that lands late refuses the run's own last write",
+    4770810: "a read replica that leaves and returns within one sweep is not filled again",
+    4803017: "a read and a first look meet the same damage, and each has a copy set aside",
     6012243: "a read by name meets a replica whose damage is known, and is answered with it instead of being passed on",
     6017868: "who waits for the next read of records waits for ever when the task that sends them ends, a replica's lock in hand",
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -44,6 +44,7 @@ class NodeActivity:
         self._consistent_since: dict[ReplicaKey, int] = {}
         self._gone: LruCache[ReplicaKey, bool] = LruCache(GONE_MAX)
         self._checks: list[SelfCheck] = []
+        self._set_aside: Counter[ReplicaKey] = Counter()
         self._troubles: dict[tuple[ReplicaKey, Trouble], ReplicaTrouble] = {}
 
     # ------------------------------------------------------------ ports.Activity
@@ -190,7 +191,12 @@ class NodeActivity:
 
     def note_set_aside(self, key: ReplicaKey) -> None:
         """Note that the damaged copy is out of the way."""
+        self._set_aside[key] += 1
         self.end_trouble(key, Trouble.DAMAGED)
+
+    def copy_of(self, key: ReplicaKey) -> int:
+        """A number that tells the copy that is here from those that were set aside."""
+        return self._set_aside[key]
 
     def is_damaged(self, key: ReplicaKey) -> bool:
         """Whether the replica must not be used."""

@@ -9,6 +9,8 @@
 Rule: the last replica that can serve is never taken away. Whoever lists itself names, in the compare-and-set, a record that
 believes in another replica; and that one has just found itself sound, so no two can go on the word of each other. Where there is none, a sound non-voter
 will do, which no record can vouch for: should it fail, and nobody be believed in, repair puts the damaged copy back.
+
+Damage is that of one copy. A first look or a repair may set it aside at any step here; what takes its place is left alone.
 """
 
 from __future__ import annotations
@@ -52,6 +54,10 @@ class Removal:
     """Where the damaged copy is; "" for nowhere."""
 
 
+class _SetAsideMeanwhile(Exception):
+    """The copy that a try is about is not here any more."""
+
+
 @dataclass(kw_only=True)
 class DamagedReplicas:
     """Looks after damaged replicas of this node, each by a task of its own."""
@@ -79,7 +85,8 @@ class DamagedReplicas:
             log.error("replica_damaged", extra={"repository": key.repository, "reason": reason})
             if not self.activity.is_damaged(key):  # people are to know while it is found out who has a better one
                 self.activity.note_trouble(key, Trouble.DAMAGED, reason, is_serving=True)
-            task = self._running[key] = self.site.supervisor.spawn("replica-take-out", self._take_out(key, reason))
+            work = self._take_out(key, self.activity.copy_of(key), reason)
+            task = self._running[key] = self.site.supervisor.spawn("replica-take-out", work)
             task.add_done_callback(lambda done: self._end(key, done))
         return task
 
@@ -90,42 +97,57 @@ class DamagedReplicas:
         if reason is not None and not task.cancelled() and task.exception() is None and not task.result().is_out:
             self.take_out(key, reason)
 
-    async def _take_out(self, key: ReplicaKey, reason: str) -> Removal:
+    async def _take_out(self, key: ReplicaKey, copy: int, reason: str) -> Removal:
         """Try until something came of it."""
         for failures in itertools.count():
+            if self.activity.copy_of(key) != copy and self.activity.trouble_of(key, Trouble.DAMAGED) is None:
+                self.on_gone(key, reason)
+                return Removal(is_out=True)
             try:
-                removal = await self._try(key, reason)
+                removal = await self._try(key, self.activity.copy_of(key), reason)
                 if removal is not None:
                     return removal
+            except _SetAsideMeanwhile:
+                continue
             except MeshError as error:  # the catalog is out of reach, or the disk is full
                 log.warning("take_out_postponed", extra={"repository": key.repository, "error": str(error)})
             await self.site.clock.sleep(RETRY_MS[min(failures, len(RETRY_MS) - 1)])
         raise AssertionError("counted to the end")
 
-    async def _try(self, key: ReplicaKey, reason: str) -> Removal | None:
+    async def _try(self, key: ReplicaKey, copy: int, reason: str) -> Removal | None:
         """Do what can be done about the replica now; None: nothing yet."""
         at = await self.records.read(key)
         if at.record is None:
-            self.activity.note_damaged(key, reason)
-            return await self._replace(key, reason)
+            self._note(key, copy, reason, is_serving=False)
+            return await self._replace(key, copy, reason)
         others = [node for node in consistent_nodes(at.record, at.partition) if node != self.site.own]
         can_answer = await self._can_answer(key, at)
+        self._note(key, copy, reason, is_serving=can_answer)
         if can_answer:
-            self.activity.note_trouble(key, Trouble.DAMAGED, reason, is_serving=True)
             others = await self._sound_ones(key, at.record, others)
-        else:
-            self.activity.note_damaged(key, reason)
         non_voters = () if others else await self.repairer.sources.proven(at.record, at.partition)
         if not others and not await self._sound_ones(key, at.record, non_voters):
             if not can_answer:
                 return None
+            self._check_copy(key, copy)
             log.error("last_replica_damaged", extra={"repository": key.repository, "reason": reason})
             await self.replicas.disk.store.mend(key)
             return Removal(is_out=False)
-        self.activity.note_damaged(key, reason)
+        self._note(key, copy, reason, is_serving=False)
         if not await self.repairer.exclude(key, reason, resting_on=others or None):
             return None
-        return await self._replace(key, reason)
+        return await self._replace(key, copy, reason)
+
+    def _check_copy(self, key: ReplicaKey, copy: int) -> None:
+        if self.activity.copy_of(key) != copy:
+            raise _SetAsideMeanwhile
+
+    def _note(self, key: ReplicaKey, copy: int, reason: str, *, is_serving: bool) -> None:
+        self._check_copy(key, copy)
+        if is_serving:
+            self.activity.note_trouble(key, Trouble.DAMAGED, reason, is_serving=True)
+        else:
+            self.activity.note_damaged(key, reason)
 
     async def _can_answer(self, key: ReplicaKey, at: RecordAt) -> bool:
         """Whether the replica's references are still those of its record; then only objects may be missing. So they may where
@@ -168,10 +190,11 @@ class DamagedReplicas:
             return False
         return account is not None and is_whole(account, record)
 
-    async def _replace(self, key: ReplicaKey, reason: str) -> Removal:
+    async def _replace(self, key: ReplicaKey, copy: int, reason: str) -> Removal:
         """Move the damaged copy away and have a peer's take its place."""
         while self.is_repaired(key):  # a repair that fetches on top of the damaged objects must not end in its place
             await self.site.clock.sleep(_LOOK_MS)
+        self._check_copy(key, copy)
         kept = await self.repairer.set_aside(key, reason)
         self.on_gone(key, reason)
         return Removal(is_out=True, kept=kept)

@@ -204,12 +204,15 @@ class Repairer:
 
     async def set_aside(self, key: ReplicaKey, reason: str) -> str:
         """Move a damaged replica out of the way; it is kept for whoever wants to know what happened."""
+        copy = self._activity.copy_of(key)
         async with self._replicas.locks.hold(key):
+            if self._activity.copy_of(key) != copy:
+                return ""
             try:
                 kept = await self._replicas.disk.store.set_aside(key, reason)
             except RepositoryNotFound:
                 kept = ""
-        self._activity.note_set_aside(key)
+            self._activity.note_set_aside(key)
         self._meter.count_repair("set aside")
         log.error("replica_set_aside", extra={"repository": key.repository, "kept": kept, "reason": reason})
         return kept
