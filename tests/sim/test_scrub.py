@@ -21,6 +21,7 @@ from meshnode.core.scrub import Verdict
 from meshnode.engine.replica import scrubber
 from meshnode.git.memory.disk import MemoryReplica
 from meshnode.ports import Put, RepairProgress, ScrubReport, Trouble, WriteResult
+from tests.sim.held_calls import held
 from tests.sim.memory_cluster import MAIN, MemoryCluster
 from tests.sim.virtual_time import run_virtual
 
@@ -623,5 +624,22 @@ def test_a_node_starts_with_a_replica_that_it_may_not_read_and_serves_the_others
         replica.trouble = ""
         await cluster.wait_until_consistent(NAME)
         assert await cluster.read("n2", NAME) == C
+
+    play(story)
+
+
+@pytest.mark.parametrize("how", ["deleted", "set aside"])
+def test_a_copy_that_goes_during_a_scrub_is_not_called_damaged(how: str) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        engine, key = cluster.engine("n3"), await key_of(cluster)
+        with held(engine.scrubber, "_compare") as is_reached:
+            report = asyncio.ensure_future(scrub(cluster, "n3"))
+            await is_reached.wait()
+            if how == "deleted":
+                await cluster.engine("n1").writes.delete(RepositoryName(NAME), request_key="", actor="test")
+                await cluster.clock.sleep(100)
+            else:
+                await engine.repairer.set_aside(key, "by somebody else")
+        assert (await report).verdict is Verdict.UNFINISHED
 
     play(story)

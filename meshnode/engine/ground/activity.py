@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Final
+from weakref import WeakValueDictionary
 
 from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
@@ -22,6 +23,12 @@ GONE_MAX: Final = 10_000
 """Replicas that are remembered when they have gone: more than go while a message is on its way."""
 _LONG_MS: Final = 86_400_000
 """A time longer than anything that a draining node lets go on."""
+
+
+class Copy:
+    """What a node has of a repository until that is set aside or dropped; another may take its place."""
+
+    is_gone = False
 
 
 class NodeActivity:
@@ -44,7 +51,7 @@ class NodeActivity:
         self._consistent_since: dict[ReplicaKey, int] = {}
         self._gone: LruCache[ReplicaKey, bool] = LruCache(GONE_MAX)
         self._checks: list[SelfCheck] = []
-        self._set_aside: Counter[ReplicaKey] = Counter()
+        self._copies: WeakValueDictionary[ReplicaKey, Copy] = WeakValueDictionary()
         self._troubles: dict[tuple[ReplicaKey, Trouble], ReplicaTrouble] = {}
 
     # ------------------------------------------------------------ ports.Activity
@@ -191,12 +198,16 @@ class NodeActivity:
 
     def note_set_aside(self, key: ReplicaKey) -> None:
         """Note that the damaged copy is out of the way."""
-        self._set_aside[key] += 1
+        self._end_copy(key)
         self.end_trouble(key, Trouble.DAMAGED)
 
-    def copy_of(self, key: ReplicaKey) -> int:
-        """A number that tells the copy that is here from those that were set aside."""
-        return self._set_aside[key]
+    def copy_of(self, key: ReplicaKey) -> Copy:
+        """The copy that is here now, for whoever acts later on what was found in it."""
+        return self._copies.setdefault(key, Copy())
+
+    def _end_copy(self, key: ReplicaKey) -> None:
+        if (copy := self._copies.pop(key, None)) is not None:
+            copy.is_gone = True
 
     def is_damaged(self, key: ReplicaKey) -> bool:
         """Whether the replica must not be used."""
@@ -229,6 +240,7 @@ class NodeActivity:
 
     def note_gone(self, key: ReplicaKey) -> None:
         """Note that this node has no replica any more, nor should it."""
+        self._end_copy(key)
         if key in self._consistent_since:
             self._gone.put(key, True)
         self.note_inconsistent(key)

@@ -10,7 +10,8 @@ Rule: the last replica that can serve is never taken away. Whoever lists itself 
 believes in another replica; and that one has just found itself sound, so no two can go on the word of each other. Where there is none, a sound non-voter
 will do, which no record can vouch for: should it fail, and nobody be believed in, repair puts the damaged copy back.
 
-Damage is that of one copy. A first look or a repair may set it aside at any step here; what takes its place is left alone.
+Damage is that of one copy. At any step here a first look or a repair may set it aside, or a move drop it:
+what takes its place is left alone.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.record import Record, consistent_nodes
 from meshnode.core.round import ReplicaKey
 from meshnode.core.scrub import Verdict
-from meshnode.engine.ground.activity import NodeActivity
+from meshnode.engine.ground.activity import Copy, NodeActivity
 from meshnode.engine.ground.records import RecordAt, Records
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.looks import look_quickly
@@ -54,7 +55,7 @@ class Removal:
     """Where the damaged copy is; "" for nowhere."""
 
 
-class _SetAsideMeanwhile(Exception):
+class _CopyGone(Exception):
     """The copy that a try is about is not here any more."""
 
 
@@ -97,24 +98,24 @@ class DamagedReplicas:
         if reason is not None and not task.cancelled() and task.exception() is None and not task.result().is_out:
             self.take_out(key, reason)
 
-    async def _take_out(self, key: ReplicaKey, copy: int, reason: str) -> Removal:
+    async def _take_out(self, key: ReplicaKey, copy: Copy, reason: str) -> Removal:
         """Try until something came of it."""
         for failures in itertools.count():
-            if self.activity.copy_of(key) != copy and self.activity.trouble_of(key, Trouble.DAMAGED) is None:
+            if copy.is_gone and self.activity.trouble_of(key, Trouble.DAMAGED) is None:
                 self.on_gone(key, reason)
                 return Removal(is_out=True)
             try:
                 removal = await self._try(key, self.activity.copy_of(key), reason)
                 if removal is not None:
                     return removal
-            except _SetAsideMeanwhile:
+            except _CopyGone:
                 continue
             except MeshError as error:  # the catalog is out of reach, or the disk is full
                 log.warning("take_out_postponed", extra={"repository": key.repository, "error": str(error)})
             await self.site.clock.sleep(RETRY_MS[min(failures, len(RETRY_MS) - 1)])
         raise AssertionError("counted to the end")
 
-    async def _try(self, key: ReplicaKey, copy: int, reason: str) -> Removal | None:
+    async def _try(self, key: ReplicaKey, copy: Copy, reason: str) -> Removal | None:
         """Do what can be done about the replica now; None: nothing yet."""
         at = await self.records.read(key)
         if at.record is None:
@@ -129,7 +130,7 @@ class DamagedReplicas:
         if not others and not await self._sound_ones(key, at.record, non_voters):
             if not can_answer:
                 return None
-            self._check_copy(key, copy)
+            _check_here(copy)
             log.error("last_replica_damaged", extra={"repository": key.repository, "reason": reason})
             await self.replicas.disk.store.mend(key)
             return Removal(is_out=False)
@@ -138,12 +139,8 @@ class DamagedReplicas:
             return None
         return await self._replace(key, copy, reason)
 
-    def _check_copy(self, key: ReplicaKey, copy: int) -> None:
-        if self.activity.copy_of(key) != copy:
-            raise _SetAsideMeanwhile
-
-    def _note(self, key: ReplicaKey, copy: int, reason: str, *, is_serving: bool) -> None:
-        self._check_copy(key, copy)
+    def _note(self, key: ReplicaKey, copy: Copy, reason: str, *, is_serving: bool) -> None:
+        _check_here(copy)
         if is_serving:
             self.activity.note_trouble(key, Trouble.DAMAGED, reason, is_serving=True)
         else:
@@ -190,14 +187,19 @@ class DamagedReplicas:
             return False
         return account is not None and is_whole(account, record)
 
-    async def _replace(self, key: ReplicaKey, copy: int, reason: str) -> Removal:
+    async def _replace(self, key: ReplicaKey, copy: Copy, reason: str) -> Removal:
         """Move the damaged copy away and have a peer's take its place."""
         while self.is_repaired(key):  # a repair that fetches on top of the damaged objects must not end in its place
             await self.site.clock.sleep(_LOOK_MS)
-        self._check_copy(key, copy)
+        _check_here(copy)
         kept = await self.repairer.set_aside(key, reason)
         self.on_gone(key, reason)
         return Removal(is_out=True, kept=kept)
+
+
+def _check_here(copy: Copy) -> None:
+    if copy.is_gone:
+        raise _CopyGone
 
 
 def is_whole(account: ReplicaDescription, record: Record) -> bool:

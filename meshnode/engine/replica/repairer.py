@@ -206,7 +206,7 @@ class Repairer:
         """Move a damaged replica out of the way; it is kept for whoever wants to know what happened."""
         copy = self._activity.copy_of(key)
         async with self._replicas.locks.hold(key):
-            if self._activity.copy_of(key) != copy:
+            if copy.is_gone:
                 return ""
             try:
                 kept = await self._replicas.disk.store.set_aside(key, reason)

@@ -28,6 +28,7 @@ from meshnode.base.ids import Generation, parse_repository_id
 from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ScrubSettings
+from meshnode.core.record import RepositoryState
 from meshnode.core.round import ReplicaKey
 from meshnode.core.scrub import SOUND, Finding, Verdict, in_turn, judge_files, real_problems
 from meshnode.engine.ground.activity import NodeActivity
@@ -75,6 +76,8 @@ class _Look:
     """Everything was read, and nothing is wrong with it."""
     problems: tuple[str, ...] = ()
     generation: Generation = Generation(0)
+    was_active: bool = False
+    """Whether the record was that of an active repository when the look began."""
 
 
 class Scrubber:
@@ -234,12 +237,29 @@ class Scrubber:
         )
 
     async def _look(self, key: ReplicaKey, *, is_deep: bool) -> _Look:
+        copy = self._activity.copy_of(key)
+        look = await self._look_at_copy(key, is_deep=is_deep)
+        if look.finding.verdict is Verdict.DAMAGED and (await self._is_deleted(key, look) or copy.is_gone):
+            return _Look(finding=Finding(Verdict.UNFINISHED, "the replica went while it was looked at"))
+        return look
+
+    async def _is_deleted(self, key: ReplicaKey, look: _Look) -> bool:
+        """Whether the repository was deleted during a look, which took its files away."""
+        if not look.was_active:
+            return False
+        try:
+            record = await self._records.find_by_id(key.repository)
+        except CatalogUnavailable:
+            return False
+        return record is None or record.state is not RepositoryState.ACTIVE
+
+    async def _look_at_copy(self, key: ReplicaKey, *, is_deep: bool) -> _Look:
         at = await self._records.read(key)
         if at.record is None or self._own not in at.partition.members:
             return _Look(finding=SOUND)
         if self._activity.is_damaged(key) or any(repair.key == key for repair in self._activity.repairs()):
             return _Look(finding=Finding(Verdict.UNFINISHED, "the replica is being repaired"))
-        look = _Look(finding=SOUND)
+        look = _Look(finding=SOUND, was_active=at.record.state is RepositoryState.ACTIVE)
         try:
             await self._replicas.settling.within(key, at.record, SETTLE_MS)
             look.finding, look.generation = await self._compare(key, at)
