@@ -643,3 +643,21 @@ def test_a_copy_that_goes_during_a_scrub_is_not_called_damaged(how: str) -> None
         assert (await report).verdict is Verdict.UNFINISHED
 
     play(story)
+
+
+def test_a_repair_under_way_does_not_have_a_copy_believed_in_that_is_on_its_way_out() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        engine, key = cluster.engine("n3"), await key_of(cluster)
+        with held(engine.repairer, "set_aside") as is_going:
+            with held(engine.records, "read") as is_reading:
+                engine.replicas.report_behind(key, "for no reason")
+                await is_reading.wait()
+                (await replica_of(cluster, "n3")).problems = ["an object is damaged"]
+                engine.damaged.take_out(key, "an object is damaged")
+                await cluster.clock.sleep(100)
+                assert (await cluster.record(NAME)).inconsistent == {"n3"}
+            await is_going.wait()
+            assert (await cluster.record(NAME)).inconsistent == {"n3"}
+        await cluster.wait_until_consistent(NAME)
+
+    play(story)

@@ -359,6 +359,8 @@ class Repairer:
                 if latest is None or not may_be_half_applied(now, latest):
                     self._on_damaged(key, "references on disk do not match the record")
                 return
+        if self._activity.is_damaged(key):  # its listing fences off only what was read before
+            return
         if await self._replace(at, record_rejoined(at.record, self._own)):
             self._activity.note_consistent(key)
             self._meter.count_repair("rejoined")
