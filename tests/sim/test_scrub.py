@@ -661,3 +661,26 @@ def test_a_repair_under_way_does_not_have_a_copy_believed_in_that_is_on_its_way_
         await cluster.wait_until_consistent(NAME)
 
     play(story)
+
+
+def test_doubts_behind_a_long_scrub_are_one_look_and_their_wait_puts_off_no_later_one() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", "demo/large")
+        large = (await cluster.wait_until_consistent("demo/large")).key
+        engine, key = cluster.engine("n3"), await key_of(cluster)
+        with held(engine.scrubber, "_object_problems") as is_reading:
+            engine.scrubber.doubt(large, "a read failed")
+            await is_reading.wait()
+            for _ in range(10):
+                engine.scrubber.doubt(key, "a read failed")
+                await cluster.clock.sleep(11_000)
+            assert engine.site.supervisor.count("scrub-doubted") == 2
+        await cluster.clock.sleep(1_000)
+        lose_object(await replica_of(cluster, "n3"))
+        engine.scrubber.doubt(key, "a read failed")
+        engine.scrubber.doubt(large, "a read failed")
+        assert engine.site.supervisor.count("scrub-doubted") == 1, "what took long to read rests"
+        await cluster.clock.sleep(5_000)
+        assert B in (await replica_of(cluster, "n3")).objects
+
+    play(story)

@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -105,6 +107,8 @@ class Scrubber:
         self._lost_files = LostFiles(site=site, replicas=replicas, damaged=damaged, settings=settings)
         self._places = QueuedSemaphore(places=lambda: settings.slots, queue_max=lambda: QUEUE_MAX, limit="scrub.slots")
         self._running: dict[ReplicaKey, asyncio.Task[ScrubReport]] = {}
+        self._doubted: set[ReplicaKey] = set()
+        """Replicas whose look for a doubt waits or runs."""
         self._rests_until_ms: LruCache[ReplicaKey, int] = LruCache(RESTS_MAX)
         """Until when a replica is not read in depth again for anybody's doubt, on the monotonic clock."""
 
@@ -129,14 +133,15 @@ class Scrubber:
         """Have a replica looked at whose objects could not be read. That may be the reader's fault, who asked for what no
         reference leads to: so a replica is not read over and over for it.
         """
-        if self._activity.is_damaged(key) or key in self._running or not self._may_look(key):
+        if self._activity.is_damaged(key) or key in self._running or key in self._doubted or not self._may_look(key):
             return
         log.warning("replica_doubted", extra={"repository": key.repository, "reason": reason})
-        self._rests_until_ms.put(key, self._clock.monotonic_ms() + RETRY_AFTER_MS)  # or until it was looked at
-        self._supervisor.spawn("scrub-doubted", self._scrub_quietly(key, is_deep=True, is_paced=False))
+        task = self._supervisor.spawn("scrub-doubted", self._scrub_quietly(key, is_deep=True, is_paced=False))
+        self._doubted.add(key)
+        task.add_done_callback(lambda _: self._doubted.discard(key))
 
     def _may_look(self, key: ReplicaKey) -> bool:
-        """Whether the last deep look that nobody had asked for is long enough ago, measured by how long it took."""
+        """Whether the last deep look that nobody had asked for is long enough ago, measured by how long its reading took."""
         return self._clock.monotonic_ms() >= (self._rests_until_ms.get(key) or 0)
 
     # ------------------------------------------------------------ the background
@@ -198,10 +203,6 @@ class Scrubber:
             return  # deleted, or set aside, while the pass was on its way
         except MeshError as error:
             log.info("scrub_postponed", extra={"repository": key.repository, "error": str(error)})
-        finally:
-            if is_deep:
-                now_ms = self._clock.monotonic_ms()
-                self._rests_until_ms.put(key, now_ms + REST_FACTOR * (now_ms - began_ms))
         if is_deep and is_paced:
             due_ms = lambda: max(1, read_bytes * 1_000 // self._settings.bytes_per_s_max)  # noqa: E731
             await elapse(self._clock, due_ms, since_ms=began_ms)
@@ -262,12 +263,13 @@ class Scrubber:
         look = _Look(finding=SOUND, was_active=at.record.state is RepositoryState.ACTIVE)
         try:
             await self._replicas.settling.within(key, at.record, SETTLE_MS)
-            look.finding, look.generation = await self._compare(key, at)
-            if is_deep and look.finding.verdict is Verdict.SOUND and look.generation:
-                look.problems = await self._object_problems(key)
-                look.is_whole = not look.problems
-                if look.problems and await self._is_parents_fault(key):
-                    return _Look(finding=Finding(Verdict.UNFINISHED, PARENTS_FAULT), generation=look.generation)
+            with self._earning_rest(key) if is_deep and key not in self._running else nullcontext():
+                look.finding, look.generation = await self._compare(key, at)
+                if is_deep and look.finding.verdict is Verdict.SOUND and look.generation:
+                    look.problems = await self._object_problems(key)
+                    look.is_whole = not look.problems
+                    if look.problems and await self._is_parents_fault(key):
+                        return _Look(finding=Finding(Verdict.UNFINISHED, PARENTS_FAULT), generation=look.generation)
         except Corrupt as damage:
             look.finding = Finding(Verdict.DAMAGED, str(damage))
         except (DeadlineExceeded, Overloaded, Hindered) as error:
@@ -303,6 +305,16 @@ class Scrubber:
         if not first:
             return ()
         return real_problems(first, (await reader.inspect(key, is_deep=True)).problems)[:PROBLEMS_MAX]
+
+    @contextmanager
+    def _earning_rest(self, key: ReplicaKey) -> Iterator[None]:
+        """Have a replica rest for what is done inside. Waits for a place or the catalog cost nothing."""
+        began_ms = self._clock.monotonic_ms()
+        try:
+            yield
+        finally:
+            now_ms = self._clock.monotonic_ms()
+            self._rests_until_ms.put(key, now_ms + REST_FACTOR * (now_ms - began_ms))
 
     async def _is_parents_fault(self, key: ReplicaKey) -> bool:
         """Whether a fork lacks what is damaged in the replica that it shares objects with; then that one is replaced."""
