@@ -142,9 +142,14 @@ class Auditor:
             self.violate(f"I5: {coordinator} commits round {round_id[:6]}, which is not published")
 
     def note_set_aside(self, node: NodeId, key: ReplicaKey, reason: str) -> None:
-        """A node calls its replica damaged; only a torn write damages one."""
+        """A node calls its replica damaged; only a torn write or rot damages one, and what rots is listed before it goes."""
         replica = self._disks[node].replicas.get(key)
-        if replica is None or not replica.is_unreadable:
+        truth = self.truths.get(key.repository)
+        if replica is None and truth is not None and truth.record.state is RepositoryState.DELETED:
+            return  # the delete was faster
+        if replica is not None and replica.problems and not self._is_believed(node, key):
+            self.count("rotten replica set aside")
+        elif replica is None or not replica.is_unreadable:
             self.violate(f"{node} set the replica of {key.repository[:6]} aside: {reason}")
         elif key.repository not in self._lost.get(node, ()) and self._is_believed(node, key):
             self._found_late.add((node, key.repository))

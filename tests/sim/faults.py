@@ -54,6 +54,15 @@ class FaultInjector:
                 world.processes[node].is_tearing = False
                 await self._last(fault)
                 await world.start(node)
+            case "rot":
+                for replica in world.disks[node].replicas.values():
+                    if replica.state.generation and not replica.state.is_deleted:
+                        replica.problems = ["an object is damaged"]
+                world.scrub(node)
+                await self._last(fault)
+                world.scrub(node)
+            case "scrub":
+                world.scrub(node)
             case "stop":
                 await self._stop(node)
                 await self._last(fault)

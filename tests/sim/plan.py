@@ -82,8 +82,12 @@ UPLOADS_FROM: Final = 11_000_000
 """Seeds from here on have pushes that take seconds to come."""
 STALLS_STRETCH: Final = 3
 """Their time of faults is so much longer: it takes seconds until a disk counts as stalled, and more until a push leaves it."""
+UPHEAVALS_FROM: Final = 12_000_000
+"""Seeds from here on have that longer time full of faults: members come and go, and replicas rot while they serve."""
+UPHEAVAL_KINDS: Final = ("move", "leave", READ_REPLICAS, "rot", "scrub")
+UPHEAVAL_OPERATIONS_FROM: Final = 100
 
-LOSING: Final = {"lost_disk", "torn_record"}
+LOSING: Final = {"lost_disk", "torn_record", "rot"}
 """Faults that take what a node has promised to keep. One node of a run meets them all: what a quorum holds is safe
 only while fewer disks than that are lost."""
 
@@ -178,11 +182,15 @@ class Plan:
     """Whether disks may hang, and nodes watch for that."""
     has_uploads: bool = False
     """Whether most pushes are megabytes that take seconds to come."""
+    has_upheavals: bool = False
+    """Whether the next fault comes before the last one is got over."""
+    dead: str = ""
+    """A node that dies when the faults end and must be removed before it comes back, "" for none."""
 
     @property
     def faults_ms(self) -> int:
         """The time of faults."""
-        return FAULTS_MS * STALLS_STRETCH if self.has_stalls or self.has_uploads else FAULTS_MS
+        return FAULTS_MS * STALLS_STRETCH if self.has_stalls or self.has_uploads or self.has_upheavals else FAULTS_MS
 
     def with_parts(self, faults: tuple[Fault, ...], operations: tuple[Operation, ...]) -> Plan:
         """The same run with other faults and operations."""
@@ -198,7 +206,28 @@ def make_plan(seed: int) -> Plan:
         return _with_positions(plan)
     if seed < UPLOADS_FROM:
         return _with_crowds(plan) if seed < STALLS_FROM else _with_stalls(_with_crowds(plan), plan.operations)
-    return _with_uploads(plan)
+    return _with_uploads(plan) if seed < UPHEAVALS_FROM else _with_upheavals(plan)
+
+
+def _with_upheavals(plan: Plan) -> Plan:
+    """The same cluster with three times the operations, often with crowds too, and five times the faults."""
+    chance = Random(f"upheavals {plan.seed}")
+    if chance.random() < 0.5:
+        plan = _with_crowds(plan)
+    more = [one for _ in range(2) for one in _operations(chance, plan.nodes, plan.repositories, plan.clients)]
+    more = [replace(one, number=number) for number, one in enumerate(more, UPHEAVAL_OPERATIONS_FROM)]
+    operations = [replace(one, at_ms=one.at_ms * STALLS_STRETCH) for one in (*plan.operations, *more)]
+    kinds = [*chance.sample(UPHEAVAL_KINDS, k=3), *chance.sample(FAULT_KINDS, k=chance.randint(1, 4))]
+    unlucky = chance.choice(plan.nodes)
+    faults = [_fault(chance, chance.choice(kinds), plan.nodes, unlucky) for _ in range(chance.randint(10, 30))]
+    faults = [
+        replace(one, at_ms=chance.choice((one.at_ms * STALLS_STRETCH, chance.choice(operations).at_ms)))
+        for one in faults
+    ]
+    faults.sort(key=lambda fault: fault.at_ms)
+    is_spare = len(plan.nodes) > plan.factor and not plan.drained
+    dead = unlucky if is_spare and chance.random() < 0.5 else ""
+    return replace(plan, has_upheavals=True, dead=dead, faults=tuple(faults), operations=tuple(operations))
 
 
 def upload_ms(operation: Operation) -> int:
@@ -372,21 +401,18 @@ def _weather(chance: Random) -> Weather:
 def _faults(chance: Random, nodes: tuple[str, ...]) -> list[Fault]:
     kinds = chance.sample(FAULT_KINDS, k=chance.randint(1, 5))
     unlucky = chance.choice(nodes)
-    faults = []
-    for _ in range(chance.randint(1, 7)):
-        kind = chance.choice(kinds)
-        several = kind in {"cut", "split"}
-        amount = chance.randint(1, len(nodes) - 1) if kind == "split" else 2 if several else 1
-        faults.append(
-            Fault(
-                at_ms=chance.randint(0, FAULTS_MS),
-                kind=kind,
-                nodes=(unlucky,) if kind in LOSING else tuple(chance.sample(nodes, k=amount)),
-                duration_ms=chance.choice((50, 300, 1_000, 3_000, 6_000)),
-                detail=chance.randint(0, 40),
-            )
-        )
-    return faults
+    return [_fault(chance, chance.choice(kinds), nodes, unlucky) for _ in range(chance.randint(1, 7))]
+
+
+def _fault(chance: Random, kind: str, nodes: tuple[str, ...], unlucky: str) -> Fault:
+    amount = chance.randint(1, len(nodes) - 1) if kind == "split" else 2 if kind == "cut" else 1
+    return Fault(
+        at_ms=chance.randint(0, FAULTS_MS),
+        kind=kind,
+        nodes=(unlucky,) if kind in LOSING else tuple(chance.sample(nodes, k=amount)),
+        duration_ms=chance.choice((50, 300, 1_000, 3_000, 6_000)),
+        detail=chance.randint(0, 40),
+    )
 
 
 def _read_replica_orders(chance: Random, nodes: tuple[str, ...]) -> list[Fault]:

@@ -16,6 +16,7 @@ from typing import Final
 
 from meshnode.base.errors import ReadOnly, ReplicaBehind
 from meshnode.base.ids import NodeId, RepositoryName
+from meshnode.core.nodes import NodeState
 from meshnode.engine.ground.router import CandidateRouter
 from meshnode.ports import Consistency
 from tests.sim.clients import Clients, Ending
@@ -125,7 +126,30 @@ class _Run:
         await self._world.heal()
         for name in self._world.disks:
             await self._world.start(name)
+        if self._plan.dead:
+            await self._remove_dead(NodeId(self._plan.dead))
         await work
+
+    async def _remove_dead(self, node: NodeId) -> None:
+        """Whatever the faults have left half done, every partition that there are nodes enough for comes to do without it."""
+        world = self._world
+        self._story.tell("***", f"{node} is dead, and is removed")
+        world.processes[node].die()
+        world.outdated.discard(node)  # the format level may rise without it
+        await world.set_state(node, NodeState.DELETING)
+        deadline_ms = world.clock.monotonic_ms() + CONVERGE_MS
+        while held := [
+            one
+            for one in world.auditor.partitions.values()
+            if node in one.members and (one.factor or self._plan.factor) < len(self._plan.nodes)
+        ]:
+            if world.clock.monotonic_ms() > deadline_ms:
+                world.auditor.violate(f"dead {node} stays in {held[0]}")
+                break
+            await asyncio.sleep(1)
+        world.network.count("dead node removed")
+        await world.set_state(node, NodeState.AVAILABLE)
+        await world.start(node)
 
     async def _converge(self) -> None:
         world = self._world
@@ -154,6 +178,8 @@ class _Run:
             if world.clock.monotonic_ms() > deadline_ms:
                 world.auditor.violate(f"no convergence: {reason}")
                 return
+            for name in world.rotten_nodes():
+                world.scrub(name)
             await asyncio.sleep(0.1)
 
     async def _wait_for_positions(self) -> None:

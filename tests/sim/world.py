@@ -214,6 +214,26 @@ class World:
             self.network.count("dropped records back after a power cut", back)
             self.story.tell(name, f"finds {back} dropped journal records again")
 
+    def scrub(self, name: NodeId) -> None:
+        """Have a node that serves read all of its replicas, as after reads that failed."""
+        process = self.processes[name]
+
+        async def doubt() -> None:
+            await process.gate()
+            for key in self.disks[name].replicas:
+                process.engine.scrubber.doubt(key, "the run asks for it")
+
+        if process.is_serving:
+            process.spawn(doubt())
+
+    def rotten_nodes(self) -> list[NodeId]:
+        """Nodes with a replica that rots."""
+        return [
+            name
+            for name, disk in self.disks.items()
+            if any(one.problems and not one.state.is_deleted for one in disk.replicas.values())
+        ]
+
     async def set_state(self, name: NodeId, state: NodeState) -> None:
         """Be the operator who wants another state for a node, and tries again where another one was faster."""
         key = keys.node_key(name)
@@ -338,7 +358,7 @@ class World:
             writer = process.engine.writer
             if writer.slots.waiting() or not writer.turns.is_unused or process.engine.activity.repairs():
                 return f"{name} is still busy"
-        return ""
+        return next((f"{name} keeps a rotten replica" for name in self.rotten_nodes()), "")
 
     async def check_objects(self) -> None:
         """Every reference of every replica leads to an object that is there, and no quarantine is left."""

@@ -253,7 +253,7 @@ class MemoryReplicaStore:
         replica = MemoryReplica(replace(empty, prepared=prepared))
         if old is not None:
             replica.refs, replica.objects, replica.packs = old.refs, old.objects, old.packs
-            replica.inherited = old.inherited
+            replica.inherited, replica.problems = old.inherited, old.problems
         self._disk.replicas[key] = replica
         self._snapshots.drop(key)
         self._step(REPLACE_BEGUN)
