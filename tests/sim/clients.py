@@ -468,7 +468,9 @@ class Clients:
                     auditor.violate(f"{actor} was refused {change.ref}, and it took effect")
                 # Whoever pushes the same again to a name whose repository was deleted since wants it to be made anew.
                 times = len([one for one in edits[1:] if one.kind is not WriteKind.CREATE]) + 1
-                if times > 1:
+                # Or somebody else has made it anew, and it is another repository that the client's next try meets.
+                is_once_in_each = len({one.key for one in edits}) == len(edits) <= len(change.endings)
+                if times > 1 and not is_once_in_each:
                     auditor.violate(f"{actor} took effect {times} times at {change.ref}")
         for actor, endings in self.endings.items():
             rounds = auditor.rounds_of.get(actor, [])
