@@ -10,6 +10,7 @@ import pytest
 from meshnode.base.errors import ReplicaBehind
 from meshnode.base.ids import NodeId, RepositoryName
 from meshnode.core.record import Record
+from meshnode.core.scrub import Verdict
 from meshnode.git.memory.disk import MemoryDisk
 from tests.sim.memory_cluster import MAIN, MemoryCluster
 from tests.sim.virtual_time import run_virtual
@@ -126,5 +127,19 @@ def test_a_source_has_its_parents_files_written_before_it_leaves_out_what_a_peer
         reader.snapshot = snapshot
         assert [chunk async for chunk in engine.participant.fetch_objects(fork.key, [B], [A])]
         assert parent.key in looked
+
+    play(story)
+
+
+def test_a_fork_is_not_blamed_while_its_parent_is_being_filled_anew() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        parent, fork = [await cluster.wait_until_consistent(name) for name in (PARENT, FORKS[2])]
+        hinder(cluster, parent, lambda: cluster.clock.sleep(30_000))
+        cluster.nodes[N3].disk.replicas[parent.key].objects.clear()
+        scrubber = cluster.engine(N3).scrubber
+        assert (await scrubber.scrub(parent.key)).verdict is Verdict.DAMAGED
+        assert (await scrubber.scrub(fork.key)).verdict is Verdict.UNFINISHED
+        await cluster.wait_until_consistent(PARENT)
+        assert (await scrubber.scrub(fork.key)).verdict is Verdict.SOUND
 
     play(story)

@@ -323,7 +323,7 @@ class Scrubber:
             return False
         parent = ReplicaKey(key.home, parse_repository_id(state.fork_parent))
         if await self._replicas.disk.store.load(parent) is None:
-            return False
+            return self._activity.trouble_of(parent, Trouble.LISTED) is not None  # set aside, and not filled yet
         look = await self._look(parent, is_deep=True)
         if look.finding.verdict is Verdict.DAMAGED:
             self._damaged.take_out(parent, "; ".join((look.finding.reason, *look.problems))[:1_000])

@@ -1,7 +1,7 @@
 """A replica as it is at one moment, for checks that take long: writes and housekeeping go on meanwhile.
 
     <data>/incoming/<repository>.check.<n>/    its references as they were, its objects by names of their own (hard links)
-                                   shared/<n>/   those of the repositories it was forked from
+                                   shared/<name>/   those of the repositories it was forked from
 
 Nothing is copied, and nothing that is removed meanwhile is missed here: the space is free when the check is over. The
 directory is worth as little after a restart as everything beside it.
@@ -24,6 +24,7 @@ from meshnode.git.disk.layout import alternates_of, write_skeleton
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import ReplicaState
 
+SHARED: Final = "shared"
 SHARED_MAX: Final = 64
 """Object directories; forks of forks are flat (`Layout.alternate_lines`), and each may lead to copies that were set aside."""
 _UNBORN: Final = RefName("refs/heads/main")
@@ -38,19 +39,24 @@ async def frozen(replicas: ReplicaFiles, state: ReplicaState, refs: Mapping[RefN
     """
     path = replicas.new_check(state.key)
     try:
-        async with replicas.lock(state.key.home):  # the objects that forks share stay for as long
-            await on_disk(_freeze, replicas.layout.repository(state.key), path, state.object_format, refs)
+        await freeze(replicas, state, refs, path)
         yield path
     finally:
         replicas.end_workshop(path)
         await on_disk(remove_tree, path)
 
 
+async def freeze(replicas: ReplicaFiles, state: ReplicaState, refs: Mapping[RefName, RefValue], path: Path) -> None:
+    """The same at a path that the caller removes."""
+    async with replicas.lock(state.key.home):  # the objects that forks share stay for as long
+        await on_disk(_freeze, replicas.layout.repository(state.key), path, state.object_format, refs)
+
+
 def _freeze(git_dir: Path, path: Path, object_format: str, refs: Mapping[RefName, RefValue]) -> None:
-    shared = _shared_objects(git_dir)
-    places = [path / "shared" / str(number) for number in range(len(shared))]
+    shared = shared_objects(git_dir)
+    places = [path / SHARED / name for name in shared]
     write_skeleton(path, object_format, "".join(f"{place}\n" for place in places))
-    for objects, place in zip([git_dir / "objects", *shared], [path / "objects", *places], strict=True):
+    for objects, place in zip([git_dir / "objects", *shared.values()], [path / "objects", *places], strict=True):
         _link_objects(objects, place)
     lines = [
         f"{value} {name}\n" for name, value in sorted(refs.items()) if symbolic_target(value) is None and name != HEAD
@@ -62,16 +68,16 @@ def _freeze(git_dir: Path, path: Path, object_format: str, refs: Mapping[RefName
     write_new(path / HEAD, f"{head}\n".encode() if target is None else f"ref: {target}\n".encode())
 
 
-def _shared_objects(git_dir: Path) -> list[Path]:
-    """Object directories of others that the replica reads, those that they share in turn included."""
-    found: dict[Path, None] = {}
+def shared_objects(git_dir: Path) -> dict[str, Path]:
+    """Object directories of others that the replica reads, those that they share in turn included, by their lenders."""
+    found: dict[str, Path] = {}
     waiting = [git_dir]
     while waiting and len(found) < SHARED_MAX:
         for objects in alternates_of(waiting.pop()):
-            if objects not in found and objects.is_dir():
-                found[objects] = None
+            if objects.parent.name not in found and objects.is_dir():
+                found[objects.parent.name] = objects
                 waiting.append(objects.parent)
-    return list(found)
+    return found
 
 
 def _link_objects(objects: Path, place: Path) -> None:

@@ -86,6 +86,8 @@ class GitPackStore:
         """Start a quarantine with git behind it. Raises Overloaded, Corrupt."""
         quarantine = await open_quarantine(self._replicas, key, round_id, object_format, is_repository_needed=True)
         try:
+            if sender is Sender.PEER:
+                quarantine = await quarantine.apart_from_damage()
             push = limits_for(sender, self._push)
             environment = quarantine.environment() | memory_environment(push)
             if shallow:

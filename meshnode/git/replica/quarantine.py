@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +19,8 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import on_disk, remove_tree
 from meshnode.git.disk.layout import write_skeleton
+from meshnode.git.replica.former_lenders import former_lenders, leave_out_damaged
+from meshnode.git.replica.frozen import freeze
 from meshnode.git.replica.replica_files import ReplicaFiles
 
 _READ_RULES: Final = {"GIT_NO_REPLACE_OBJECTS": "1"}
@@ -54,6 +56,20 @@ class Quarantine:
         finally:
             os.close(descriptor)
         return {"GIT_SHALLOW_FILE": str(path)}
+
+    async def apart_from_damage(self) -> Quarantine:
+        """The same for a replica that is being filled, out of sight of damaged files of its former lenders.
+
+        Git compares each object that comes with one of the same id that it finds, and ends where it cannot read that.
+        """
+        state = await self.replicas.load_state(self.key)
+        if state is None or state.generation or not await former_lenders(self.replicas, self.key):
+            return self
+        place = self.path / "repository"
+        async with self.replicas.lock(self.key):
+            await freeze(self.replicas, state, {}, place)
+        await leave_out_damaged(self.replicas, state, place)
+        return replace(self, git_dir=place)
 
     def is_superseded(self) -> bool:
         """Whether a later stream of the same round collects its objects elsewhere, or the round is dropped."""

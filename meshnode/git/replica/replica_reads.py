@@ -23,6 +23,7 @@ from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.files import on_disk
 from meshnode.git.replica.absent import absent_files
 from meshnode.git.replica.derived_files import remove_damaged_derived_files
+from meshnode.git.replica.former_lenders import leave_out_damaged
 from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
@@ -110,7 +111,9 @@ class GitReplicaReader:
                     raise RepositoryNotFound("replica is not on this node", repository=key.repository)
                 refs, absent = await on_disk(_read_all, self._replicas.layout.repository(key), state.object_format)
                 place = await held.enter_async_context(frozen(self._replicas, state, refs))
-            return absent + await self._fsck(place, ["--full"], quiet)
+            causes = await leave_out_damaged(self._replicas, state, place)
+            problems = await self._fsck(place, ["--full"], quiet)
+            return absent + (causes + problems if problems else [])
 
     async def inspect(self, key: ReplicaKey, *, is_deep: bool) -> Inspection:
         """What the files say now, and with `is_deep` what git says of them. Raises Corrupt."""
@@ -125,9 +128,11 @@ class GitReplicaReader:
                     return seen
                 place = await held.enter_async_context(frozen(self._replicas, state, refs))
             git_dir = self._replicas.layout.repository(key)
-            if removed := await on_disk(remove_damaged_derived_files, git_dir, state.object_format):
+            if removed := await remove_damaged_derived_files(git_dir, state.object_format):
                 log.warning("damaged_derived_files_removed", extra={"repository": key.repository, "files": removed})
-            return replace(seen, problems=tuple(await self._check_objects(place)))
+            causes = await leave_out_damaged(self._replicas, state, place)
+            problems = await self._check_objects(place)
+            return replace(seen, problems=(*causes, *problems) if problems else ())
 
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         """What is gone, by the names of files. Raises Corrupt."""

@@ -1,0 +1,34 @@
+"""Files of git's, whole and harmed, against their own checksums."""
+
+import hashlib
+import zlib
+from random import Random
+
+import pytest
+
+from meshnode.git.replica.checksums import is_sound
+
+CONTENT = Random(1).randbytes(1_500_000) + bytes(3 << 20)
+"""Several chunks, of which one inflates to more than a chunk."""
+HARMS = {
+    "none": lambda data: data,
+    "a bit": lambda data: data[:1_200_000] + bytes([data[1_200_000] ^ 1]) + data[1_200_001:],
+    "cut short": lambda data: data[:-1],
+    "emptied": lambda _: b"",
+}
+
+
+@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize(
+    ("name", "object_format"), [("pack/a.pack", "sha1"), ("pack/a.idx", "sha256"), ("ab/cd", "sha1")]
+)
+async def test_only_what_is_as_it_was_written_is_sound(tmp_path, name, object_format, harm):
+    path = tmp_path / name
+    path.parent.mkdir()
+    data = CONTENT + hashlib.new(object_format, CONTENT).digest() if path.suffix else zlib.compress(CONTENT, 1)
+    path.write_bytes(HARMS[harm](data))
+    assert await is_sound(path, object_format) is (harm == "none")
+
+
+async def test_what_upkeep_has_removed_is_no_damage(tmp_path):
+    assert await is_sound(tmp_path / "a.bitmap", "sha1")

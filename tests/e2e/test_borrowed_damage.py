@@ -1,0 +1,72 @@
+"""Damage in objects that a replica borrows from what is no replica: a parent that is gone for good, or a copy in `damaged/`."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from tests.e2e.cluster import Cluster, git, running_cluster
+from tests.e2e.test_scrub import VICTIM, flip_a_byte_in_a_pack, scrub
+
+
+@pytest.fixture(scope="module")
+def asked(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    off = {"MESHNODE_SCRUB__INTERVAL_MS": "0", "MESHNODE_REPOSITORIES__DELETED_KEPT_MS": "0"}
+    with running_cluster(tmp_path_factory.mktemp("borrowed") / "mesh", environment=off) as running:
+        yield running
+
+
+def family(cluster: Cluster, work: Path, name: str) -> tuple[str, str]:
+    """A parent and its fork. The middle of their pack is in a file that only the branch `topic` has."""
+    parent, fork = f"{name}/parent", f"{name}/fork"
+    git("checkout", "--quiet", "-b", "topic", cwd=work)
+    (work / "picture").write_bytes(Random(1).randbytes(600_000))
+    git("add", "picture", cwd=work)
+    git("commit", "--quiet", "-m", "picture", cwd=work)
+    git("push", "--quiet", cluster.url(1, parent), "main", "topic", cwd=work)
+    cluster.wait_consistent(parent)
+    cluster.meshnode("repo", "fork", parent, fork)
+    cluster.wait_consistent(fork)
+    return parent, fork
+
+
+def verdict(cluster: Cluster, name: str) -> str:
+    found = scrub(cluster, name)[1][f"n{VICTIM}"]["verdict"]
+    cluster.wait_consistent(name)
+    return found
+
+
+def can_be_cloned(cluster: Cluster, name: str, work: Path) -> bool:
+    """From the victim's files, whoever would answer for it."""
+    shutil.rmtree(work / "clone", ignore_errors=True)
+    source = str(cluster.replica_path(VICTIM, name))
+    return git("clone", "--quiet", "--bare", "--no-local", source, str(work / "clone"), check=False).returncode == 0
+
+
+def test_a_fork_is_mended_whose_parent_is_gone_for_good(asked: Cluster, work: Path) -> None:
+    parent, fork = family(asked, work, "gone")
+    lender = asked.replica_path(VICTIM, parent)
+    asked.meshnode("repo", "delete", parent, "--yes")
+    assert verdict(asked, fork) == "sound"
+    flip_a_byte_in_a_pack(lender, work)
+    assert not can_be_cloned(asked, fork, work)
+    assert verdict(asked, fork) == "damaged"
+    assert can_be_cloned(asked, fork, work)
+    assert asked.meshnode("repo", "verify", fork, check=False).returncode == 0
+
+
+def test_a_fork_is_mended_that_needs_what_only_its_parents_damaged_copy_has(asked: Cluster, work: Path) -> None:
+    parent, fork = family(asked, work, "left")
+    git("push", "--quiet", asked.url(1, parent), ":topic", cwd=work)
+    asked.wait_consistent(parent)
+    flip_a_byte_in_a_pack(asked.replica_path(VICTIM, parent), work)
+    assert verdict(asked, parent) == "damaged"
+    assert not can_be_cloned(asked, fork, work)
+    assert verdict(asked, fork) == "damaged"
+    assert can_be_cloned(asked, fork, work)
+    assert (verdict(asked, fork), verdict(asked, parent)) == ("sound", "sound")
+    assert asked.meshnode("repo", "verify", parent, check=False).returncode == 0
