@@ -306,7 +306,10 @@ class PackStore(Protocol):
         ...
 
     async def missing(self, key: ReplicaKey, oids: Sequence[ObjectId]) -> list[ObjectId]:
-        """Those of `oids` that this replica does not have as objects (a missing replica has none)."""
+        """Those of `oids` that this replica does not have as objects (a missing replica has none).
+
+        Nor has one that is no fork and is being filled in the place of a damaged copy, whose objects it passes on to its forks.
+        """
         ...
 
     async def is_ancestor(

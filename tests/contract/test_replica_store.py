@@ -561,6 +561,8 @@ async def test_objects_of_a_parent_set_aside_stay_readable_for_its_fork(disk: Di
     assert await stores.packs.missing(FORK, [third]) == []
     assert await stores.store.list_replicas() == [FORK]
     refs = dict((await stores.reader.snapshot(FORK)).refs)
+    await stores.store.replace(replace(before, generation=0, round_id=None, refs_digest=EMPTY_DIGEST), {}, None)
+    assert await stores.packs.missing(KEY, [third]) == [third], "a filling that broke off builds on no damaged copy"
     await stores.store.replace(replace(before, refs_digest=digest_of(refs)), refs, None)
     assert await stores.store.list_replicas() == [KEY, FORK]
     assert await stores.reader.fsck(KEY) == await stores.reader.fsck(FORK) == []

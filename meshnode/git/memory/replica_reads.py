@@ -249,7 +249,10 @@ class MemoryPackStore:
 
     async def missing(self, key: ReplicaKey, oids: Sequence[ObjectId]) -> list[ObjectId]:
         """Those of `oids` that are not here."""
-        objects = self._disk.objects_of(key) if key in self._disk.replicas else set()
+        if (replica := self._disk.replicas.get(key)) is None:
+            return list(oids)
+        may_borrow = replica.state.generation or replica.state.fork_parent
+        objects = self._disk.objects_of(key) if may_borrow else replica.objects
         return [oid for oid in oids if oid not in objects]
 
     async def is_ancestor(

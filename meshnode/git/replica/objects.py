@@ -16,6 +16,7 @@ from meshnode.config import PushSettings
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import disk_full, on_disk
+from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.failure import has_unread, lacks_space
 from meshnode.git.process.queries import FROM_OBJECTS_ALONE
 from meshnode.git.protocol.advertisement import resolve
@@ -242,11 +243,16 @@ class GitPackStore:
 
     async def missing(self, key: ReplicaKey, oids: Sequence[ObjectId]) -> list[ObjectId]:
         """Those of `oids` that are not here; one process, none for a replica that is not here."""
-        if not oids or await self._replicas.load(key) is None:
+        if not oids or (state := await self._replicas.load(key)) is None:
             return list(oids)
+        git_dir = self._replicas.layout.repository(key)
+        if not state.generation and state.fork_parent is None:
+            damaged_copies = await on_disk(alternates_of, git_dir)
+            if damaged_copies:
+                return list(oids)
         completed = await self._commands.run(
             ["cat-file", "--batch-check=%(objectname)", "--buffer"],
-            git_dir=self._replicas.layout.repository(key),
+            git_dir=git_dir,
             stdin="".join(f"{oid}\n" for oid in oids).encode(),
             environment=_PLAIN,
             stdout_bytes_max=100 * len(oids) + 4096,
