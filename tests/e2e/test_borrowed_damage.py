@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from tests.e2e.cluster import Cluster, git, running_cluster
-from tests.e2e.test_scrub import VICTIM, flip_a_byte_in_a_pack, scrub
+from tests.e2e.test_scrub import VICTIM, flip_a_byte_in_a_pack, invent_a_reference, scrub
 
 
 @pytest.fixture(scope="module")
@@ -70,3 +70,17 @@ def test_a_fork_is_mended_that_needs_what_only_its_parents_damaged_copy_has(aske
     assert can_be_cloned(asked, fork, work)
     assert (verdict(asked, fork), verdict(asked, parent)) == ("sound", "sound")
     assert asked.meshnode("repo", "verify", parent, check=False).returncode == 0
+
+
+def test_a_fork_that_is_filled_on_a_parent_with_hidden_damage_has_that_replaced(asked: Cluster, work: Path) -> None:
+    parent, fork = family(asked, work, "hidden")
+    git("push", "--quiet", asked.url(1, parent), ":topic", cwd=work)
+    asked.wait_consistent(parent)
+    flip_a_byte_in_a_pack(asked.replica_path(VICTIM, parent), work)
+    invent_a_reference(asked.replica_path(VICTIM, fork), work)
+    damaged = asked.node_path(VICTIM) / "damaged"
+    before = set(damaged.iterdir())
+    assert verdict(asked, fork) == "damaged"
+    asked.wait_consistent(parent)
+    assert can_be_cloned(asked, fork, work)
+    assert len(set(damaged.iterdir()) - before) == 2, "each of them once"

@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager, nullcontext
-from dataclasses import replace
+from dataclasses import field, replace
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -70,6 +70,8 @@ class Synchroniser:
     entropy: Entropy
     meter: Meter
     pace: FillPace
+    _empty_forks: set[ReplicaKey] = field(default_factory=set, init=False)
+    """Forks that were made here to be filled, and have no object of their own yet."""
 
     async def run(
         self, key: ReplicaKey, source: NodeId, state: ReplicaState | None, on_phase: Callable[[str], None]
@@ -98,6 +100,7 @@ class Synchroniser:
         """Make the replica the tombstone that the record says."""
         async with self.replicas.locks.hold(key):
             state = await self.replicas.disk.store.load(key)
+            self._empty_forks.discard(key)
             if state is None:
                 return
             tombstone = replace(
@@ -225,8 +228,9 @@ class Synchroniser:
             haves = await in_background(len(local.refs), oids_among, local.refs.values())
         quarantine: RoundId | None = None
         if missing:
-            with self.meter.repair_phase("fetch"):
+            with self.meter.repair_phase("fetch"), self._parents_fault(wanted):
                 quarantine = await self._fetch(key, source, wanted, missing, haves[:HAVES_MAX])
+        self._empty_forks.discard(key)
         is_replaced = False
         try:
             history = await self._recent_history(key, source, goal)
@@ -257,10 +261,22 @@ class Synchroniser:
                     fork, generation=Generation(0), round_id=None, refs_digest=EMPTY_DIGEST, is_deleted=False
                 )
                 await disk.store.replace(empty, {}, None)
+                self._empty_forks.add(fork.key)
         tips = await in_background(len(parent.refs), oids_among, parent.refs.values())
-        with _own_damage():
+        with self._parents_fault(fork), _own_damage():
             absent = await disk.packs.missing(fork.key, tips)
         return await in_background(len(tips), _without, tips, absent)
+
+    @contextmanager
+    def _parents_fault(self, fork: ReplicaState) -> Iterator[None]:
+        """Have the parent looked at for damage that an empty fork meets: the next one would meet it too. Raises ReplicaBehind."""
+        try:
+            yield
+        except NotWholeError as damage:
+            if fork.fork_parent is None or fork.key not in self._empty_forks:
+                raise
+            self.replicas.on_doubt(ReplicaKey(fork.key.home, parse_repository_id(fork.fork_parent)), str(damage))
+            raise ReplicaBehind("the replica of the fork's parent cannot be built upon", detail=str(damage)) from damage
 
     async def parent_here(self, fork: ReplicaKey, parent: str | None) -> RefsSnapshot | None:
         """The references of a fork's parent; None where this node has no replica of it that can be built upon."""
