@@ -143,3 +143,15 @@ def test_a_fork_is_not_blamed_while_its_parent_is_being_filled_anew() -> None:
         assert (await scrubber.scrub(fork.key)).verdict is Verdict.SOUND
 
     play(story)
+
+
+def test_a_read_that_fails_in_a_fork_has_its_ancestors_looked_at() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        parent, grandchild = [await cluster.wait_until_consistent(name) for name in (PARENT, FORKS[11])]
+        disk = cluster.nodes[N3].disk
+        disk.replicas[parent.key].problems = ["a bit has flipped in a file"]
+        cluster.engine(N3).reads.report_damage(grandchild.key, "a file cannot be read")
+        await cluster.clock.sleep(5_000)
+        assert [key for key, _, _ in disk.damaged] == [parent.key]
+
+    play(story)

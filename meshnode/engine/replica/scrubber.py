@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -136,9 +136,17 @@ class Scrubber:
         if self._activity.is_damaged(key) or key in self._running or key in self._doubted or not self._may_look(key):
             return
         log.warning("replica_doubted", extra={"repository": key.repository, "reason": reason})
-        task = self._supervisor.spawn("scrub-doubted", self._scrub_quietly(key, is_deep=True, is_paced=False))
+        task = self._supervisor.spawn("scrub-doubted", self._follow_doubt(key, reason))
         self._doubted.add(key)
         task.add_done_callback(lambda _: self._doubted.discard(key))
+
+    async def _follow_doubt(self, key: ReplicaKey, reason: str) -> None:
+        """Look at a replica, then at its parent: what a fork could not read may lie there, and its own scrub reads no byte of that."""
+        await self._scrub_quietly(key, is_deep=True, is_paced=False)
+        with suppress(MeshError):
+            state = await self._replicas.disk.store.load(key)
+            if state is not None and state.fork_parent is not None:
+                self.doubt(ReplicaKey(key.home, parse_repository_id(state.fork_parent)), reason)
 
     def _may_look(self, key: ReplicaKey) -> bool:
         """Whether the last deep look that nobody had asked for is long enough ago, measured by how long its reading took."""
