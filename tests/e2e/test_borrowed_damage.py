@@ -47,12 +47,17 @@ def can_be_cloned(cluster: Cluster, name: str, work: Path) -> bool:
     return git("clone", "--quiet", "--bare", "--no-local", source, str(work / "clone"), check=False).returncode == 0
 
 
-def test_a_fork_is_mended_whose_parent_is_gone_for_good(asked: Cluster, work: Path) -> None:
-    parent, fork = family(asked, work, "gone")
+def lose_a_pack(replica: Path, _work: Path) -> None:
+    next(replica.glob("objects/pack/*.pack")).unlink()
+
+
+@pytest.mark.parametrize("harm", [flip_a_byte_in_a_pack, lose_a_pack])
+def test_a_fork_is_mended_whose_parent_is_gone_for_good(asked: Cluster, work: Path, harm) -> None:
+    parent, fork = family(asked, work, harm.__name__)
     lender = asked.replica_path(VICTIM, parent)
     asked.meshnode("repo", "delete", parent, "--yes")
     assert verdict(asked, fork) == "sound"
-    flip_a_byte_in_a_pack(lender, work)
+    harm(lender, work)
     assert not can_be_cloned(asked, fork, work)
     assert verdict(asked, fork) == "damaged"
     assert can_be_cloned(asked, fork, work)

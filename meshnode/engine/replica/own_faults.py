@@ -25,11 +25,11 @@ async def check_files(replicas: Replicas, key: ReplicaKey) -> None:
     place: ReplicaKey | None = key
     while place is not None:
         absent = await replicas.disk.reader.absent_files(place)
+        state = await replicas.disk.store.load(place)
         if absent:
             reason = "; ".join(absent[:_NAMED_MAX])
-            replicas.on_doubt(place, reason)
+            replicas.on_doubt(key if state is not None and state.is_deleted else place, reason)
             raise Corrupt("files of this node's replica are gone", repository=place.repository, detail=reason)
-        state = await replicas.disk.store.load(place)
         parent = None if state is None else state.fork_parent
         place = None if parent is None else ReplicaKey(key.home, parse_repository_id(parent))
 

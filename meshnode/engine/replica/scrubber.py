@@ -330,8 +330,10 @@ class Scrubber:
         if state is None or state.fork_parent is None:
             return False
         parent = ReplicaKey(key.home, parse_repository_id(state.fork_parent))
-        if await self._replicas.disk.store.load(parent) is None:
+        if (lender := await self._replicas.disk.store.load(parent)) is None:
             return self._activity.trouble_of(parent, Trouble.LISTED) is not None  # set aside, and not filled yet
+        if lender.is_deleted:  # nobody fills it anew
+            return await self._is_parents_fault(parent)
         look = await self._look(parent, is_deep=True)
         if look.finding.verdict is Verdict.DAMAGED:
             self._damaged.take_out(parent, "; ".join((look.finding.reason, *look.problems))[:1_000])
