@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -69,6 +71,8 @@ def test_a_fork_is_mended_that_needs_what_only_its_parents_damaged_copy_has(aske
     git("push", "--quiet", asked.url(1, parent), ":topic", cwd=work)
     asked.wait_consistent(parent)
     flip_a_byte_in_a_pack(asked.replica_path(VICTIM, parent), work)
+    for pack in asked.replica_path(VICTIM, parent).glob("objects/pack/*.pack"):
+        os.utime(pack, (time.time() + 3_600,) * 2)  # git would look here first
     assert verdict(asked, parent) == "damaged"
     assert not can_be_cloned(asked, fork, work)
     assert verdict(asked, fork) == "damaged"

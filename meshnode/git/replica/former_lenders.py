@@ -6,6 +6,8 @@ a replica that needs one is damaged, one that does not is sound. The files stay 
 
 from __future__ import annotations
 
+import os
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -51,5 +53,8 @@ async def leave_out_damaged(replicas: ReplicaFiles, state: ReplicaState, place: 
 
 
 def _remove(path: Path) -> None:
+    """Also date a pack back, under its other name too: git asks the newest first, and sends what it finds there unchecked."""
+    with suppress(FileNotFoundError):
+        os.utime(path.with_suffix(".pack"), (1, 1))
     for one in (path.with_suffix(".pack"), path.with_suffix(".idx")) if path.suffix else (path,):
         durable.unlink(one, is_missing_fine=True)
