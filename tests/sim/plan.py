@@ -84,8 +84,9 @@ STALLS_STRETCH: Final = 3
 """Their time of faults is so much longer: it takes seconds until a disk counts as stalled, and more until a push leaves it."""
 UPHEAVALS_FROM: Final = 12_000_000
 """Seeds from here on have that longer time full of faults: members come and go, and replicas rot while they serve."""
-UPHEAVAL_KINDS: Final = ("move", "leave", READ_REPLICAS, "rot", "scrub")
+UPHEAVAL_KINDS: Final = ("move", "leave", READ_REPLICAS, "rot", "scrub", "hanging_disk")
 UPHEAVAL_OPERATIONS_FROM: Final = 100
+CHURN_KINDS: Final = ("create", "fork", "fork", "rename", "delete", "delete", "churn_push", OWN_FACTOR)
 
 LOSING: Final = {"lost_disk", "torn_record", "rot"}
 """Faults that take what a node has promised to keep. One node of a run meets them all: what a quorum holds is safe
@@ -216,6 +217,8 @@ def _with_upheavals(plan: Plan) -> Plan:
         plan = _with_crowds(plan)
     more = [one for _ in range(2) for one in _operations(chance, plan.nodes, plan.repositories, plan.clients)]
     more = [replace(one, number=number) for number, one in enumerate(more, UPHEAVAL_OPERATIONS_FROM)]
+    if chance.random() < 0.5:
+        more = [replace(one, kind=chance.choice(CHURN_KINDS)) for one in more]
     operations = [replace(one, at_ms=one.at_ms * STALLS_STRETCH) for one in (*plan.operations, *more)]
     kinds = [*chance.sample(UPHEAVAL_KINDS, k=3), *chance.sample(FAULT_KINDS, k=chance.randint(1, 4))]
     unlucky = chance.choice(plan.nodes)
@@ -227,7 +230,17 @@ def _with_upheavals(plan: Plan) -> Plan:
     faults.sort(key=lambda fault: fault.at_ms)
     is_spare = len(plan.nodes) > plan.factor and not plan.drained
     dead = unlucky if is_spare and chance.random() < 0.5 else ""
-    return replace(plan, has_upheavals=True, dead=dead, faults=tuple(faults), operations=tuple(operations))
+    if not dead and LOSING.intersection(kinds) == {"rot"}:  # at two nodes at once, of which a partition has three
+        second = chance.choice(plan.nodes)
+        faults += [replace(one, nodes=(second,)) for one in faults if one.kind == "rot"]
+    return replace(
+        plan,
+        has_upheavals=True,
+        has_stalls="hanging_disk" in kinds,
+        dead=dead,
+        faults=tuple(faults),
+        operations=tuple(operations),
+    )
 
 
 def upload_ms(operation: Operation) -> int:

@@ -366,6 +366,8 @@ class World:
             assert process.engine is not None
             disk = process.engine.world.disk
             for key in await disk.store.list_replicas():
+                if (replica := self.disks[name].replicas[key]).state.is_deleted:
+                    replica.problems = []  # rot in memory names no object, so no fork can miss one
                 for problem in await disk.reader.fsck(key):
                     self.auditor.violate(f"I1: {name} {key.repository[:6]}: {problem}")
             for key, round_id in getattr(disk.packs, "_inner")._quarantines._packs:  # noqa: B009

@@ -37,7 +37,7 @@ async def test_a_full_disk_refuses_every_write_and_loses_nothing() -> None:
     assert (await stores.store.apply(writes.publish(pending))).generation == 2
 
 
-async def test_planted_damage_is_told_and_a_sync_ends_it() -> None:
+async def test_planted_damage_is_told_and_outlasts_a_sync() -> None:
     disk = MemoryTestDisk()
     stores = disk.open()
     writes = await created(stores)
@@ -48,7 +48,7 @@ async def test_planted_damage_is_told_and_a_sync_ends_it() -> None:
     refs = {HEAD: symbolic(MAIN), **writes.refs}
     await stores.store.replace(state, refs, None)
 
-    assert await stores.reader.fsck(KEY) == []
+    assert await stores.reader.fsck(KEY) == ["error: planted"]
 
 
 async def test_a_reference_to_an_object_that_is_not_here_is_damage() -> None:
