@@ -8,10 +8,12 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
 
+from meshnode.core.placement import leader_rank
 from tests.e2e.cluster import Cluster, git, list_refs, running_cluster
 from tests.e2e.waiting import wait_until
 
@@ -292,3 +294,22 @@ def test_a_scrub_says_which_replica_could_not_be_asked(asked: Cluster, work: Pat
         assert reports["n1"]["verdict"] == "sound"
     finally:
         asked.start(3)
+
+
+@pytest.mark.parametrize("more_bytes", [4, 2 << 20])
+def test_a_push_is_not_blamed_for_its_leaders_damage(asked: Cluster, work: Path, more_bytes: int) -> None:
+    name, picture = f"scrub/base-{more_bytes}", Random(1).randbytes(600_000)
+    leader = min(asked.numbers, key=lambda number: leader_rank(name, f"n{number}"))
+    (work / "picture").write_bytes(picture)
+    git("add", ".", cwd=work)
+    push(asked, name, work, "picture")
+    damaged = asked.node_path(leader) / "damaged"
+    before = set(damaged.iterdir())
+    flip_a_byte_in_a_pack(asked.replica_path(leader, name), work)
+    (work / "picture").write_bytes(picture + b"sent as a delta")
+    (work / "other").write_bytes(Random(2).randbytes(more_bytes))
+    git("add", ".", cwd=work)
+    git("commit", "--quiet", "-m", "retouched", cwd=work)
+    git("push", "--quiet", asked.url(leader, name), "main", cwd=work)
+    assert list_refs(asked.url(1, name))["refs/heads/main"] == git("rev-parse", "HEAD", cwd=work).stdout.strip()
+    wait_until(lambda: set(damaged.iterdir()) - before, deadline_s=30, what="the damaged copy is set aside")

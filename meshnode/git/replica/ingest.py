@@ -59,6 +59,12 @@ _LINKS_OUT: Final = 1
 """How index-pack ends where the pack is good and links to objects that it does not bring; they are here."""
 _HEADER_BYTES: Final = 12
 _MESSAGE_ID = re.compile(r"[A-Za-z][A-Za-z0-9]*\Z")
+_OWN_DAMAGE = re.compile(
+    r"^fatal: (?:(?:packed|loose|local) object (?=\w+ .*is corrupt$)|cannot read existing object (?:info )?|SHA1 COLLISION FOUND WITH )"
+    r"([0-9a-f]{40,64}).*\s*\Z",
+    re.MULTILINE,
+)
+"""Git's last line where an object that was here before is at fault. It calls a large one that differs a collision."""
 _DONE = re.compile(rb"(?:pack|keep)\t([0-9a-f]{40}|[0-9a-f]{64})\n\Z")
 
 
@@ -121,7 +127,7 @@ class GitIngest:
         self._is_ended = False
 
     async def write(self, chunk: bytes) -> None:
-        """Hand bytes to git. Raises InvalidRequest, Overloaded."""
+        """Hand bytes to git. Raises as `finish`."""
         if self._is_ended:
             raise InvalidRequest("pack is closed")
         self._bytes_raw += len(chunk)
@@ -142,7 +148,7 @@ class GitIngest:
             await on_disk(self._begin_sync, self._bytes_raw - PIPE_BYTES)
 
     async def finish(self) -> PackFix | None:
-        """Let git end its work. Raises InvalidRequest, Overloaded."""
+        """Let git end its work. Raises InvalidRequest, Overloaded; Corrupt: the replica is, not the pack."""
         if self._is_ended:
             raise InvalidRequest("pack is closed")
         self._is_ended = True
@@ -355,6 +361,8 @@ def pack_refusal(stderr: str, bytes_max: int) -> MeshError:
         return Overloaded("pack is too large", bytes_max=bytes_max)
     if refusal := memory_refusal(stderr):
         return refusal
+    if damage := _OWN_DAMAGE.search(stderr):
+        return Corrupt("an object of this node's replica is damaged", oid=damage[1])
     lines = [line for line in stderr.replace("\r", "\n").split("\n") if line.startswith(("fatal: ", "error: "))]
     reason = "; ".join(line.partition(": ")[2] for line in lines[:3])
     return InvalidRequest(f"git refused the pack: {reason[:300] or 'no reason given'}")
