@@ -105,6 +105,7 @@ from meshnode.ports.operation_requests import (
 )
 from meshnode.ports.operations import FilePart, OperationResult, Operations, Outcome, Target
 from meshnode.ports.packs import (
+    GIT_REFUSED_PACK,
     JOINED_BYTES_MAX,
     MISSED_PACK_BYTES_MAX,
     OBJECTS_MISSING,
@@ -200,6 +201,7 @@ from meshnode.ports.workshops import (
 )
 
 __all__ = [
+    "GIT_REFUSED_PACK",
     "JOINED_BYTES_MAX",
     "MISSED_PACK_BYTES_MAX",
     "NOTHING_AHEAD",

@@ -15,6 +15,7 @@ MISSED_PACK_BYTES_MAX: Final = 256 << 10
 """Largest pack that `PackStore.pushed_packs` gives."""
 JOINED_BYTES_MAX: Final = 9 << 20
 """Above any pack that `PackStore.join` makes. A voter takes so much whatever `push.pack_bytes_max` says: that is for each push."""
+GIT_REFUSED_PACK: Final = "git refused the pack"
 OBJECTS_MISSING: Final = "objects are missing"
 """What `PackIngest.check_connected` says of a tip that leads to what is neither here nor in the pack."""
 OBJECTS_UNREACHED: Final = "the push leans on objects that no reference leads to any more; fetch, then push again"

@@ -275,6 +275,10 @@ class ReplicaReader(Protocol):
         """
         ...
 
+    async def damaged_indexes(self, key: ReplicaKey) -> Sequence[str]:
+        """Indexes of the replica's own packs that lack their checksum, in words. Reads 28 bytes an object."""
+        ...
+
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         """What is gone of a replica's files, in words; nothing where there is no replica. Raises Corrupt: as `inspect`."""
         ...

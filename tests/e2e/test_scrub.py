@@ -51,20 +51,20 @@ def scrub(cluster: Cluster, name: str) -> tuple[int, dict[str, Any]]:
     return done.returncode, {replica["node"]: replica for replica in answer["replicas"]}
 
 
+def flip(path: Path, at: int) -> None:
+    path.chmod(0o644)
+    data = bytearray(path.read_bytes())
+    data[at] ^= 0xFF
+    path.write_bytes(data)
+
+
 def flip_a_byte_in_a_pack(replica: Path, _work: Path) -> None:
     pack = max((replica / "objects" / "pack").glob("*.pack"), key=lambda path: path.stat().st_size)
-    pack.chmod(0o644)
-    data = bytearray(pack.read_bytes())
-    data[len(data) // 2] ^= 0xFF
-    pack.write_bytes(data)
+    flip(pack, pack.stat().st_size // 2)
 
 
 def flip_a_byte_in_an_index(replica: Path, _work: Path) -> None:
-    index = next((replica / "objects" / "pack").glob("*.idx"))
-    index.chmod(0o644)
-    data = bytearray(index.read_bytes())
-    data[-30] ^= 0xFF
-    index.write_bytes(data)
+    flip(next((replica / "objects" / "pack").glob("*.idx")), -30)
 
 
 def delete_a_loose_object(replica: Path, work: Path) -> None:
@@ -80,11 +80,7 @@ def delete_a_loose_object(replica: Path, work: Path) -> None:
 
 def flip_a_byte_in_a_loose_object(replica: Path, _work: Path) -> None:
     blob = git("hash-object", "-w", "--stdin", cwd=replica, stdin="loose").stdout.strip()
-    path = replica / "objects" / blob[:2] / blob[2:]
-    path.chmod(0o644)
-    data = bytearray(path.read_bytes())
-    data[-1] ^= 0xFF
-    path.write_bytes(data)
+    flip(replica / "objects" / blob[:2] / blob[2:], -1)
 
 
 def edit_a_reference(replica: Path, _work: Path) -> None:
@@ -296,16 +292,38 @@ def test_a_scrub_says_which_replica_could_not_be_asked(asked: Cluster, work: Pat
         asked.start(3)
 
 
-@pytest.mark.parametrize("more_bytes", [4, 2 << 20])
-def test_a_push_is_not_blamed_for_its_leaders_damage(asked: Cluster, work: Path, more_bytes: int) -> None:
-    name, picture = f"scrub/base-{more_bytes}", Random(1).randbytes(600_000)
+def damage_the_tree(replica: Path, work: Path) -> None:
+    (index,) = replica.glob("objects/pack/*.idx")
+    tree = git("rev-parse", "HEAD^{tree}", cwd=work).stdout.strip()
+    entry = next(
+        line for line in git("verify-pack", "-v", str(index), cwd=work).stdout.splitlines() if line.startswith(tree)
+    )
+    flip(index.with_suffix(".pack"), int(entry.split()[4]) + 20)
+
+
+def damage_an_id_in_the_index(replica: Path, work: Path) -> None:
+    (index,) = replica.glob("objects/pack/*.idx")
+    flip(index, index.read_bytes().index(bytes.fromhex(git("rev-parse", "HEAD:picture", cwd=work).stdout)) + 10)
+
+
+@pytest.mark.parametrize(
+    ("harm", "more_bytes"),
+    [
+        (flip_a_byte_in_a_pack, 4),
+        (flip_a_byte_in_a_pack, 2 << 20),
+        (damage_the_tree, 2 << 20),
+        (damage_an_id_in_the_index, 2 << 20),
+    ],
+)
+def test_a_push_is_not_blamed_for_its_leaders_damage(asked: Cluster, work: Path, harm, more_bytes: int) -> None:
+    name, picture = f"scrub/{harm.__name__}-{more_bytes}", Random(1).randbytes(600_000)
     leader = min(asked.numbers, key=lambda number: leader_rank(name, f"n{number}"))
     (work / "picture").write_bytes(picture)
     git("add", ".", cwd=work)
     push(asked, name, work, "picture")
     damaged = asked.node_path(leader) / "damaged"
     before = set(damaged.iterdir())
-    flip_a_byte_in_a_pack(asked.replica_path(leader, name), work)
+    harm(asked.replica_path(leader, name), work)
     (work / "picture").write_bytes(picture + b"sent as a delta")
     (work / "other").write_bytes(Random(2).randbytes(more_bytes))
     git("add", ".", cwd=work)

@@ -192,6 +192,9 @@ class _Reader:
         await self._process.gate()
         return await self._inner.inspect(key, is_deep=is_deep)
 
+    async def damaged_indexes(self, key: ReplicaKey) -> Sequence[str]:
+        return await self._inner.damaged_indexes(key)
+
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         await self._process.gate()
         return await self._inner.absent_files(key)

@@ -11,25 +11,32 @@ from __future__ import annotations
 
 from typing import Final
 
-from meshnode.base.errors import Corrupt, InvalidRequest, NotFound, is_disk_full
+from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, NotFound, is_disk_full
 from meshnode.base.ids import parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.replica.replicas import Replicas
+from meshnode.ports import GIT_REFUSED_PACK, OBJECTS_MISSING
 
 _NAMED_MAX: Final = 5
 """Files that the error names."""
 
 
-async def check_files(replicas: Replicas, key: ReplicaKey) -> None:
-    """Raises Corrupt where a file of the replica is gone, or of one that it shares objects with; it is looked at then."""
+async def check_files(replicas: Replicas, key: ReplicaKey, refusal: MeshError | None = None) -> None:
+    """Raises Corrupt where a file of the replica is gone, or of one that it shares objects with; it is looked at then.
+
+    Where a write's `refusal` may be for want of an object, also where an index is damaged: too costly for each read in vain.
+    """
+    misses_objects = refusal is not None and refusal.message.startswith((OBJECTS_MISSING, GIT_REFUSED_PACK))
     place: ReplicaKey | None = key
     while place is not None:
         absent = await replicas.disk.reader.absent_files(place)
+        damaged = await replicas.disk.reader.damaged_indexes(place) if misses_objects else ()
         state = await replicas.disk.store.load(place)
-        if absent:
-            reason = "; ".join(absent[:_NAMED_MAX])
+        if absent or damaged:
+            reason = "; ".join((absent or damaged)[:_NAMED_MAX])
             replicas.on_doubt(key if state is not None and state.is_deleted else place, reason)
-            raise Corrupt("files of this node's replica are gone", repository=place.repository, detail=reason)
+            what = "gone" if absent else "damaged"
+            raise Corrupt(f"files of this node's replica are {what}", repository=place.repository, detail=reason)
         parent = None if state is None else state.fork_parent
         place = None if parent is None else ReplicaKey(key.home, parse_repository_id(parent))
 
@@ -50,6 +57,6 @@ class own_faults_first:  # noqa: N801 - used as a function is, for each push
         if isinstance(error, Corrupt):
             self._replicas.on_doubt(self._key, str(error))
         elif isinstance(error, (InvalidRequest, NotFound)):
-            await check_files(self._replicas, self._key)
+            await check_files(self._replicas, self._key, error)
         elif is_disk_full(error):
             self._replicas.activity.note_full()

@@ -390,7 +390,7 @@ class Delivery:
                 except InvalidRequest as error:
                     if leave_out is None:
                         raise
-                    await check_files(self._writer.replicas, self.key)
+                    await check_files(self._writer.replicas, self.key, error)
                     raise _NotWhole(ingest, await find_reasons(ingest, edits, error)) from error
                 self._ingest_checked = ingest if fix is not None else None
             if self._kept is None:

@@ -110,6 +110,11 @@ class MemoryReplicaReader:
             absent=tuple(replica.absent),
         )
 
+    async def damaged_indexes(self, key: ReplicaKey) -> Sequence[str]:
+        """Objects in memory have no index."""
+        del key
+        return ()
+
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         """What a test took away."""
         replica = self._disk.replicas.get(key)

@@ -29,6 +29,13 @@ _DAMAGE = re.compile(
     r"|bad object|inflate|repository corruption|(?m:^fatal: (?:bad tree object [0-9a-f]{40}|invalid (?:parent|commit) position))"
 )
 """Words of git's last message that tell of the repository; all its other ones tell of the request."""
+_STORED_DAMAGE = re.compile(
+    r"^(?:fatal|error): ((?:packed|loose|local) object [0-9a-f]{40,64}(?= .*is corrupt$)"
+    r"|(?:cannot read existing object(?: info)?|SHA1 COLLISION FOUND WITH) [0-9a-f]{40,64}"
+    r"|unknown object type \d at offset \d+(?= in ))",
+    re.MULTILINE,
+)
+"""What git says only of objects that were here before, up to the node's paths. It calls a large one that differs a collision."""
 _UNREAD = re.compile(r"(?:could not|cannot|unable to) read (?:blob |tree )?['(]?[0-9a-f]{40}", re.IGNORECASE)
 """What git says of an object that it was led to and does not find."""
 _ENDED: Final = (signal.SIGKILL, signal.SIGTERM)
@@ -70,6 +77,12 @@ def hindrance_of(command: str, returncode: int, stderr: str) -> Hindered | None:
 def has_unread(stderr: str) -> bool:
     """Whether git missed an object on its way, however it ended: some commands go on as if nothing had led to it."""
     return any(line.startswith("error: ") and _UNREAD.search(line) for line in _own_words(stderr).splitlines())
+
+
+def stored_damage(stderr: str) -> Corrupt | None:
+    """The error for a git that checked a write and met damage of the replica; None where what came may be at fault."""
+    found = _STORED_DAMAGE.search(_own_words(stderr))
+    return None if found is None else Corrupt("an object of this node's replica is damaged", detail=found[1])
 
 
 def lacks_space(stderr: str) -> bool:

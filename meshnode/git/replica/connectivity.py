@@ -33,6 +33,7 @@ from meshnode.base.ids import ObjectId
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
+from meshnode.git.process.failure import stored_damage
 from meshnode.git.replica.pack_names import pack_names
 from meshnode.git.replica.packs import open_pack
 from meshnode.ports import OBJECTS_MISSING, OBJECTS_UNREACHED
@@ -172,7 +173,7 @@ class Connectivity:
                 named = _OBJECT.findall(message)
                 if _LOST_TIP.search(message) or (named and named[-1] in references):
                     raise Corrupt("objects that references name are gone", detail=message[-200:])
-                raise InvalidRequest(
+                raise stored_damage(message) or InvalidRequest(
                     OBJECTS_MISSING,
                     oid=named[-1] if named else None,
                     detail=message.rpartition("\n")[2][-200:],
@@ -188,6 +189,8 @@ class Connectivity:
             stdin="".join(f"{oid}\n" for oid in oids).encode(),
             environment=self.environment,
         )
+        if damage := stored_damage(completed.stderr.decode(errors="replace")):
+            raise damage
         try:
             found = list(_answers(completed.stdout, len(oids), has_content=has_content))
         except ValueError as error:

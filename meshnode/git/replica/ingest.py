@@ -33,7 +33,7 @@ from meshnode.config import PushSettings
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import disk_full, on_disk
 from meshnode.git.process.command import GitCommands
-from meshnode.git.process.failure import lacks_space
+from meshnode.git.process.failure import lacks_space, stored_damage
 from meshnode.git.process.input_turns import InputInTurns
 from meshnode.git.process.running import PIPE_BYTES, GitProcess
 from meshnode.git.protocol.fork_boundary import ForkBoundary
@@ -44,7 +44,7 @@ from meshnode.git.replica.kept_pack import KeptFile
 from meshnode.git.replica.pack_limits import PackGate, memory_refusal
 from meshnode.git.replica.packs import open_pack
 from meshnode.git.replica.quarantine import Quarantine
-from meshnode.ports import PackFix, RefsSnapshot, Sender
+from meshnode.ports import GIT_REFUSED_PACK, PackFix, RefsSnapshot, Sender
 
 PACK_DEADLINE_MS: Final = 3_600_000
 """The longest push that the configuration allows by default; its own deadline cancels earlier."""
@@ -59,12 +59,6 @@ _LINKS_OUT: Final = 1
 """How index-pack ends where the pack is good and links to objects that it does not bring; they are here."""
 _HEADER_BYTES: Final = 12
 _MESSAGE_ID = re.compile(r"[A-Za-z][A-Za-z0-9]*\Z")
-_OWN_DAMAGE = re.compile(
-    r"^fatal: (?:(?:packed|loose|local) object (?=\w+ .*is corrupt$)|cannot read existing object (?:info )?|SHA1 COLLISION FOUND WITH )"
-    r"([0-9a-f]{40,64}).*\s*\Z",
-    re.MULTILINE,
-)
-"""Git's last line where an object that was here before is at fault. It calls a large one that differs a collision."""
 _DONE = re.compile(rb"(?:pack|keep)\t([0-9a-f]{40}|[0-9a-f]{64})\n\Z")
 
 
@@ -361,8 +355,8 @@ def pack_refusal(stderr: str, bytes_max: int) -> MeshError:
         return Overloaded("pack is too large", bytes_max=bytes_max)
     if refusal := memory_refusal(stderr):
         return refusal
-    if damage := _OWN_DAMAGE.search(stderr):
-        return Corrupt("an object of this node's replica is damaged", oid=damage[1])
+    if damage := stored_damage(stderr):
+        return damage
     lines = [line for line in stderr.replace("\r", "\n").split("\n") if line.startswith(("fatal: ", "error: "))]
     reason = "; ".join(line.partition(": ")[2] for line in lines[:3])
-    return InvalidRequest(f"git refused the pack: {reason[:300] or 'no reason given'}")
+    return InvalidRequest(f"{GIT_REFUSED_PACK}: {reason[:300] or 'no reason given'}")

@@ -21,7 +21,9 @@ from meshnode.config.processors import PROCESSORS
 from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.files import on_disk
+from meshnode.git.disk.names import find_names
 from meshnode.git.replica.absent import absent_files
+from meshnode.git.replica.checksums import is_sound
 from meshnode.git.replica.derived_files import remove_damaged_derived_files
 from meshnode.git.replica.former_lenders import leave_out_damaged
 from meshnode.git.replica.frozen import frozen
@@ -133,6 +135,16 @@ class GitReplicaReader:
             causes = await leave_out_damaged(self._replicas, state, place)
             problems = await self._check_objects(place)
             return replace(seen, problems=(*causes, *problems) if problems else ())
+
+    async def damaged_indexes(self, key: ReplicaKey) -> Sequence[str]:
+        """Indexes of packs that lack their checksum. Raises Corrupt."""
+        if (state := await self._replicas.load_state(key)) is None:
+            return ()
+        paths = await on_disk(find_names, self._replicas.layout.packs(key), ["pack-*.idx"])
+        if not (suspects := [path for path in paths if not await is_sound(path, state.object_format)]):
+            return ()
+        async with self._replicas.lock(key):  # one that came just now may have been half there
+            return [f"{path.name} is damaged" for path in suspects if not await is_sound(path, state.object_format)]
 
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         """What is gone, by the names of files. Raises Corrupt."""

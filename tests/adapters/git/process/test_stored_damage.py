@@ -1,0 +1,34 @@
+"""Which complaints of a git that checks a write tell of the replica, and which of what came."""
+
+import pytest
+
+from meshnode.git.process.failure import stored_damage
+
+OID = "a" * 40
+
+
+@pytest.mark.parametrize(
+    "stderr",
+    [
+        f"error: inflate: data stream error\nfatal: packed object {OID} (stored in /data/a.pack) is corrupt\n",
+        f"fatal: SHA1 COLLISION FOUND WITH {OID} !\n",
+        f"error: unknown object type 5 at offset 12 in /data/a.pack\nfatal: did not receive expected object {OID}\n",
+    ],
+)
+def test_damage_is_told_without_the_nodes_paths(stderr):
+    damage = stored_damage(stderr)
+    assert damage is not None
+    assert "/data" not in str(damage)
+
+
+@pytest.mark.parametrize(
+    "stderr",
+    [
+        "error: inflate: data stream error\nfatal: pack has bad object at offset 12: inflate returned -3\n",
+        "fatal: pack has bad object at offset 12: unknown object type 5\n",
+        "fatal: pack is corrupted (SHA1 mismatch)\n",
+        f"error: object {OID}: gitmodulesUrl: disallowed submodule url: -\nfatal: SHA1 COLLISION FOUND WITH {OID} !\n",
+    ],
+)
+def test_a_bad_pack_and_its_words_are_no_damage(stderr):
+    assert stored_damage(stderr) is None
