@@ -9,7 +9,8 @@ import errno
 import hashlib
 import os
 import zlib
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from contextlib import closing
 from io import BufferedReader
 from pathlib import Path
 from typing import Final
@@ -22,13 +23,13 @@ _CHUNK_BYTES: Final = 1 << 20
 
 async def is_sound(path: Path, object_format: str) -> bool:
     """Whether a file can be read and has its checksum; True too where upkeep has removed it."""
-    steps = _read(path, object_format)
-    while (verdict := await on_disk(steps.__next__)) is None:
-        pass
+    with closing(_read(path, object_format)) as steps:
+        while (verdict := await on_disk(steps.__next__)) is None:
+            pass
     return verdict
 
 
-def _read(path: Path, object_format: str) -> Iterator[bool | None]:
+def _read(path: Path, object_format: str) -> Generator[bool | None, None, None]:
     """None after each chunk, then the verdict."""
     try:
         with path.open("rb") as file:

@@ -1,11 +1,14 @@
 """Files of git's, whole and harmed, against their own checksums."""
 
+import asyncio
 import hashlib
 import zlib
+from pathlib import Path
 from random import Random
 
 import pytest
 
+from meshnode.git.replica import checksums
 from meshnode.git.replica.checksums import is_sound
 
 CONTENT = Random(1).randbytes(1_500_000) + bytes(3 << 20)
@@ -32,3 +35,18 @@ async def test_only_what_is_as_it_was_written_is_sound(tmp_path, name, object_fo
 
 async def test_what_upkeep_has_removed_is_no_damage(tmp_path):
     assert await is_sound(tmp_path / "a.bitmap", "sha1")
+
+
+async def test_a_check_that_is_given_up_closes_its_file(tmp_path, monkeypatch):
+    async def cancelled_after(step):
+        step()
+        raise asyncio.CancelledError
+
+    path = tmp_path / "a.pack"
+    path.write_bytes(CONTENT)
+    monkeypatch.setattr(checksums, "on_disk", cancelled_after)
+    with path.open("rb") as file, monkeypatch.context() as patch:
+        patch.setattr(Path, "open", lambda *_: file)
+        with pytest.raises(asyncio.CancelledError) as kept:
+            await is_sound(path, "sha1")
+        assert file.closed, f"also while somebody holds {kept.typename}"
