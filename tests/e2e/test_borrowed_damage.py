@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 from tests.e2e.cluster import Cluster, git, running_cluster
-from tests.e2e.test_scrub import VICTIM, flip_a_byte_in_a_pack, invent_a_reference, scrub
+from tests.e2e.test_scrub import VICTIM, flip_a_byte_in_a_pack, invent_a_reference, leader_of, scrub
 
 
 @pytest.fixture(scope="module")
@@ -33,6 +33,15 @@ def family(cluster: Cluster, work: Path, name: str) -> tuple[str, str]:
     cluster.wait_consistent(parent)
     cluster.meshnode("repo", "fork", parent, fork)
     cluster.wait_consistent(fork)
+    return parent, fork
+
+
+def harmed_family(cluster: Cluster, work: Path, name: str) -> tuple[str, str]:
+    """The same, where the parent has deleted that branch and the victim's copy of the file is damaged."""
+    parent, fork = family(cluster, work, name)
+    git("push", "--quiet", cluster.url(1, parent), ":topic", cwd=work)
+    cluster.wait_consistent(parent)
+    flip_a_byte_in_a_pack(cluster.replica_path(VICTIM, parent), work)
     return parent, fork
 
 
@@ -67,10 +76,7 @@ def test_a_fork_is_mended_whose_parent_is_gone_for_good(asked: Cluster, work: Pa
 
 
 def test_a_fork_is_mended_that_needs_what_only_its_parents_damaged_copy_has(asked: Cluster, work: Path) -> None:
-    parent, fork = family(asked, work, "left")
-    git("push", "--quiet", asked.url(1, parent), ":topic", cwd=work)
-    asked.wait_consistent(parent)
-    flip_a_byte_in_a_pack(asked.replica_path(VICTIM, parent), work)
+    parent, fork = harmed_family(asked, work, "left")
     for pack in asked.replica_path(VICTIM, parent).glob("objects/pack/*.pack"):
         os.utime(pack, (time.time() + 3_600,) * 2)  # git would look here first
     assert verdict(asked, parent) == "damaged"
@@ -82,10 +88,7 @@ def test_a_fork_is_mended_that_needs_what_only_its_parents_damaged_copy_has(aske
 
 
 def test_a_fork_that_is_filled_on_a_parent_with_hidden_damage_has_that_replaced(asked: Cluster, work: Path) -> None:
-    parent, fork = family(asked, work, "hidden")
-    git("push", "--quiet", asked.url(1, parent), ":topic", cwd=work)
-    asked.wait_consistent(parent)
-    flip_a_byte_in_a_pack(asked.replica_path(VICTIM, parent), work)
+    parent, fork = harmed_family(asked, work, "hidden")
     invent_a_reference(asked.replica_path(VICTIM, fork), work)
     damaged = asked.node_path(VICTIM) / "damaged"
     before = set(damaged.iterdir())
@@ -93,3 +96,16 @@ def test_a_fork_that_is_filled_on_a_parent_with_hidden_damage_has_that_replaced(
     asked.wait_consistent(parent)
     assert can_be_cloned(asked, fork, work)
     assert len(set(damaged.iterdir()) - before) == 2, "each of them once"
+
+
+def test_what_is_damaged_in_its_leaders_old_copy_can_be_pushed_again(asked: Cluster, work: Path) -> None:
+    name = next(f"again{number}" for number in range(100) if leader_of(asked, f"again{number}/parent") == VICTIM)
+    parent, _ = harmed_family(asked, work, name)
+    assert verdict(asked, parent) == "damaged"
+    (work / "film").write_bytes(Random(2).randbytes(2 << 20))  # too large to be checked without git
+    git("add", "film", cwd=work)
+    git("commit", "--quiet", "-m", "film", cwd=work)
+    git("push", "--quiet", asked.url(VICTIM, parent), "topic", cwd=work)
+    asked.wait_consistent(parent)
+    assert verdict(asked, parent) == "sound"
+    assert can_be_cloned(asked, parent, work)

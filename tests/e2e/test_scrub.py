@@ -51,6 +51,10 @@ def scrub(cluster: Cluster, name: str) -> tuple[int, dict[str, Any]]:
     return done.returncode, {replica["node"]: replica for replica in answer["replicas"]}
 
 
+def leader_of(cluster: Cluster, name: str) -> int:
+    return min(cluster.numbers, key=lambda number: leader_rank(name, f"n{number}"))
+
+
 def flip(path: Path, at: int) -> None:
     path.chmod(0o644)
     data = bytearray(path.read_bytes())
@@ -317,7 +321,7 @@ def damage_an_id_in_the_index(replica: Path, work: Path) -> None:
 )
 def test_a_push_is_not_blamed_for_its_leaders_damage(asked: Cluster, work: Path, harm, more_bytes: int) -> None:
     name, picture = f"scrub/{harm.__name__}-{more_bytes}", Random(1).randbytes(600_000)
-    leader = min(asked.numbers, key=lambda number: leader_rank(name, f"n{number}"))
+    leader = leader_of(asked, name)
     (work / "picture").write_bytes(picture)
     git("add", ".", cwd=work)
     push(asked, name, work, "picture")
