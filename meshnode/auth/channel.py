@@ -117,7 +117,7 @@ class SignedChannel:
         a full link no vote or health call waits behind a pack; for nodes.
         """
         self._dial = partial(_open, target, credentials)
-        options = channel_options(connect_ms)
+        self._options = channel_options(connect_ms)
         self._clock = clock
         self._trust = Trust(
             audience=audience,
@@ -127,9 +127,9 @@ class SignedChannel:
             clock=clock,
             has_sessions=has_sessions,
         )
-        self._channel = self._bulk = self._dial(options)
+        self._channel = self._bulk = self._dial(self._options)
         if has_bulk_apart:
-            self._bulk = self._dial(options)
+            self._bulk = self._dial(self._options)
         self._warmed_ms = clock.monotonic_ms()
         self._warming: asyncio.Task[None] | None = None
         self.target = target
@@ -221,7 +221,10 @@ class SignedChannel:
         )
 
     def _choose(self, *, is_bulk: bool) -> grpc.aio.Channel:
-        """The connection for a call. Each call has the second one made, and none waits for that or fails by it."""
+        """The connection for a call. Each call has the second one made, and none waits for that or fails by it.
+
+        It does not stand in for a first one that has failed: while it is idle, it seems ready though the machine is gone.
+        """
         if self._bulk is self._channel:
             return self._channel
         is_ready = self._bulk.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY
@@ -237,7 +240,14 @@ class SignedChannel:
     @property
     def is_broken(self) -> bool:
         """Whether there is no connection, and the last attempt to make one failed: calls fail until the next one."""
-        return _has_failed(self._channel) and self._bulk.get_state() is not grpc.ChannelConnectivity.READY
+        return _has_failed(self._channel)
+
+    async def redial(self) -> None:
+        """Replace each connection whose last attempt failed: gRPC would pause before the next. What runs on the other goes on."""
+        fresh = {one: self._dial(self._options) for one in {self._channel, self._bulk} if _has_failed(one)}
+        self._channel, self._bulk = fresh.get(self._channel, self._channel), fresh.get(self._bulk, self._bulk)
+        for failed in fresh:
+            await failed.close()
 
     async def close(self) -> None:
         """Break off what is running and close the connection. Idempotent."""

@@ -73,8 +73,9 @@ class Channels:
             if dialled.certificate != certificate:
                 return await self._renew(node, _Dialled(entry.grpc_url, self._dial(entry), certificate))
             has_called, dialled.has_called = dialled.has_called, False
-            if not (has_called and dialled.channel.is_broken):
-                return dialled.channel
+            if has_called and dialled.channel.is_broken:
+                await dialled.channel.redial()
+            return dialled.channel
         fresh = _Dialled(entry.grpc_url, self._dial(entry), certificate)
         await self._drop(node, successor=fresh)
         return fresh.channel

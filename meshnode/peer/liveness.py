@@ -35,6 +35,10 @@ class Channel(Protocol):
         """Whether there is no connection, and the last attempt to make one failed."""
         ...
 
+    async def redial(self) -> None:
+        """Have the next call try to connect, whatever the last attempt found."""
+        ...
+
     async def unary(
         self,
         method: str,
@@ -92,6 +96,10 @@ class WatchedChannel:
     def is_broken(self) -> bool:
         """Whether there is no connection, and the last attempt to make one failed."""
         return self._channel.is_broken
+
+    async def redial(self) -> None:
+        """Have the next call try to connect, whatever the last attempt found."""
+        await self._channel.redial()
 
     async def unary(
         self,

@@ -21,6 +21,8 @@ class FrozenLink:
         self.port = 0
         self.bytes_max = math.inf
         """What one connection may carry in one direction before it hangs, as behind a long queue."""
+        self.is_refusing = False
+        """New connections are closed at once."""
         self.is_full = asyncio.Event()
         self.carried: Counter[asyncio.StreamReader] = Counter()
 
@@ -35,6 +37,9 @@ class FrozenLink:
     async def take(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """One connection."""
         self._writers.add(writer)
+        if self.is_refusing:
+            writer.close()
+            return
         there, back = await asyncio.open_connection("127.0.0.1", self._target_port)
         self._writers.add(back)
         for source, target in ((reader, back), (there, writer)):

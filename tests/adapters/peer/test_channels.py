@@ -18,6 +18,10 @@ class Dialled:
 
     is_broken: bool = False
     is_closed: bool = False
+    redials: int = 0
+
+    async def redial(self) -> None:
+        self.redials += 1
 
     async def unary(
         self, method: str, body: bytes, *, timeout_ms: int, metadata: Sequence[tuple[str, str]] = (), **_: object
@@ -39,25 +43,22 @@ class Dialled:
 
 
 async def test_a_node_that_has_called_is_dialled_anew_where_its_channel_had_found_it_away() -> None:
-    dialled: list[Dialled] = []
+    dialled = Dialled()
+    channels = Channels(FakeMembership({N2: node_entry(N2)}), lambda _: dialled)
 
-    def dial(_: Node) -> Dialled:
-        dialled.append(Dialled())
-        return dialled[-1]
+    async def redials() -> int:
+        await channels.to(N2)
+        return dialled.redials
 
-    channels = Channels(FakeMembership({N2: node_entry(N2)}), dial)
+    for _ in range(2):
+        channels.note_alive(N2)
+        assert await redials() == 0, "it works, so it stays"
+    dialled.is_broken = True
+    assert await redials() == 0, "nobody knows better than the last attempt"
     channels.note_alive(N2)
-    first = await channels.to(N2)
-    channels.note_alive(N2)
-    assert await channels.to(N2) is first, "it works, so it stays"
-    dialled[0].is_broken = True
-    assert await channels.to(N2) is first, "nobody knows better than the last attempt"
-    channels.note_alive(N2)
-    second = await channels.to(N2)
-    assert second is not first
-    assert [one.is_closed for one in dialled] == [True, False]
-    dialled[1].is_broken = True
-    assert await channels.to(N2) is second, "one call of the node is worth one attempt"
+    assert await redials() == 1
+    assert await redials() == 1, "one call of the node is worth one attempt"
+    assert not dialled.is_closed
 
 
 async def test_a_renewed_certificate_is_shown_from_the_next_call_on_and_what_runs_goes_on() -> None:

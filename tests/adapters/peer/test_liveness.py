@@ -125,6 +125,29 @@ async def test_the_connection_for_streams_is_not_left_idle(way: Way) -> None:
     assert sum(size > 300 for size in (way.link.carried - before).values()) == 4, "a signed call and answer on each"
 
 
+@pytest.mark.parametrize("is_bulk_back", [True, False])
+async def test_a_node_that_has_called_is_reached_at_once(way: Way, monkeypatch, *, is_bulk_back: bool) -> None:
+    """Each connection pauses by itself between its attempts, so the one for streams may be the first to find the node."""
+    monkeypatch.setattr("meshnode.auth.channel.BACKOFF_MS_MIN", 600_000)
+    monkeypatch.setattr("meshnode.auth.channel.BACKOFF_MS_MAX", 600_000)
+    await way.peers._channels.to(N2)
+    bulk = way.dialled[0]._bulk
+    async with asyncio.timeout(60):
+        if is_bulk_back:
+            await bulk.channel_ready()
+        way.link.is_refusing = True
+        with pytest.raises(PeerUnavailable):
+            await way.peers.ping(N2)
+        await bulk.wait_for_state_change(grpc.ChannelConnectivity.IDLE)
+        await bulk.wait_for_state_change(grpc.ChannelConnectivity.CONNECTING)
+    way.link.is_refusing = False
+    with pytest.raises(PeerUnavailable):
+        await way.peers.ping(N2)
+    way.peers.note_alive(N2)
+    await connect_both(way)
+    assert (way.dialled[0]._bulk is bulk) == is_bulk_back, "streams that run there go on"
+
+
 @pytest.mark.parametrize("bulk", ["stream", "long request"])
 async def test_no_short_call_waits_behind_a_pack(way: Way, bulk: str) -> None:
     async def chunks() -> AsyncIterator[StageMessage]:
