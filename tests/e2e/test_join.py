@@ -97,7 +97,8 @@ def test_fourth_machine_joins_by_invitation_serves_and_gets_replicas(
 
     with serving(home) as process:
         wait_until(lambda: is_ready(port), deadline_s=60, what="n4 is ready")
-        cluster.meshnode("cluster", "rebalance")
+        # On a busy machine a node may miss its two seconds; the order then says "ask again".
+        wait_until(lambda: not cluster.json("cluster", "rebalance")["warnings"], what="all nodes answer the order")
         wait_until(
             lambda: held(cluster)["n4"] > 0.7 * PARTITIONS and is_at_rest(cluster),
             deadline_s=200,
