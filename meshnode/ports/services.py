@@ -122,7 +122,7 @@ class Reads(Protocol):
         ...
 
     async def check_files(self, key: ReplicaKey) -> None:
-        """Raises Corrupt where files of this node's replica are gone: what is not found here may be elsewhere."""
+        """Raises Corrupt where files of this node's replica are gone, or indexes damaged: what is not found here may be elsewhere."""
         ...
 
     def likely_key(self, name: RepositoryName) -> ReplicaKey | None:

@@ -55,10 +55,10 @@ def leader_of(cluster: Cluster, name: str) -> int:
     return min(cluster.numbers, key=lambda number: leader_rank(name, f"n{number}"))
 
 
-def flip(path: Path, at: int) -> None:
+def flip(path: Path, at: int, *, bits: int = 0xFF) -> None:
     path.chmod(0o644)
     data = bytearray(path.read_bytes())
-    data[at] ^= 0xFF
+    data[at] ^= bits
     path.write_bytes(data)
 
 

@@ -1,7 +1,7 @@
 """Tells a request for what is nowhere from one for what only this node's replica has lost.
 
-    not found, or not whole --> are all files of the replica there? yes: so it is, whoever is asked
-                                                                    no:  Corrupt; others have it, and this one is looked at
+    not found, or not whole --> are all files there, all indexes sound? yes: so it is, whoever is asked
+                                                                        no:  Corrupt; others have it, and this one is looked at
 
 A replica that lacks a file of a pack finds neither what a request names nor what a push builds on, and git then speaks of it as
 of the request's own fault.
@@ -22,19 +22,21 @@ _NAMED_MAX: Final = 5
 
 
 async def check_files(replicas: Replicas, key: ReplicaKey, refusal: MeshError | None = None) -> None:
-    """Raises Corrupt where a file of the replica is gone, or of one that it shares objects with; it is looked at then.
+    """Raises Corrupt where a file is gone or an index damaged, also of a replica that this one shares objects with; it is looked at then.
 
-    Where a write's `refusal` may be for want of an object, also where an index is damaged: too costly for each read in vain.
+    Where a write's `refusal` may be for want of an object, no earlier finding counts. Else a deleted parent's faults, which stay for
+    ever, count until the fork is found whole.
     """
     misses_objects = refusal is not None and refusal.message.startswith((OBJECTS_MISSING, GIT_REFUSED_PACK))
     place: ReplicaKey | None = key
     while place is not None:
         absent = await replicas.disk.reader.absent_files(place)
-        damaged = await replicas.disk.reader.damaged_indexes(place) if misses_objects else ()
+        damaged = await replicas.findings.damaged_indexes(place, is_fresh=misses_objects)
         state = await replicas.disk.store.load(place)
-        if absent or damaged:
-            reason = "; ".join((absent or damaged)[:_NAMED_MAX])
-            replicas.on_doubt(key if state is not None and state.is_deleted else place, reason)
+        reason = "; ".join([*absent, *damaged][:_NAMED_MAX])
+        is_deleted = state is not None and state.is_deleted
+        if reason and (misses_objects or not is_deleted or not replicas.findings.is_harmless(key, reason)):
+            replicas.on_doubt(key if is_deleted else place, reason)
             what = "gone" if absent else "damaged"
             raise Corrupt(f"files of this node's replica are {what}", repository=place.repository, detail=reason)
         parent = None if state is None else state.fork_parent

@@ -79,7 +79,7 @@ class Reader:
         self.on_doubt(key, reason)
 
     async def check_files(self, key: ReplicaKey) -> None:
-        """Have a refusal stand only where the replica's files are all there. Raises Corrupt."""
+        """Have a refusal stand only where the replica's files are all there, its indexes sound. Raises Corrupt."""
         await check_files(self.replicas, key)
 
     def likely_key(self, name: RepositoryName) -> ReplicaKey | None:

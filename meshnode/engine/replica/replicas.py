@@ -37,6 +37,7 @@ from meshnode.engine.ground.intervals import elapse
 from meshnode.engine.ground.records import RecordAt, Records
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.arrivals import Arrivals
+from meshnode.engine.replica.file_findings import FileFindings
 from meshnode.engine.replica.readers import Readers
 from meshnode.engine.replica.settling import Settling
 from meshnode.ports import (
@@ -103,6 +104,7 @@ class Replicas:
         self.locks = KeyedLocks()
         self.activity = activity
         self.readers = Readers(site.clock, on_doubt)
+        self.findings = FileFindings(disk.reader, activity, site.clock)
         self.arrivals = Arrivals()
         self._catalog = site.catalog
         self._records = records

@@ -142,7 +142,8 @@ class Scrubber:
 
     async def _follow_doubt(self, key: ReplicaKey, reason: str) -> None:
         """Look at a replica, then at its parent: what a fork could not read may lie there, and its own scrub reads no byte of that."""
-        await self._scrub_quietly(key, is_deep=True, is_paced=False)
+        if await self._scrub_quietly(key, is_deep=True, is_paced=False) is Verdict.SOUND:
+            self._replicas.findings.note_harmless(key, reason)
         with suppress(MeshError):
             state = await self._replicas.disk.store.load(key)
             if state is not None and state.fork_parent is not None:
@@ -197,23 +198,24 @@ class Scrubber:
                 log.warning("scrub_ended_early", extra={"error": str(error)})
             await elapse(self._clock, interval_ms, since_ms=began_ms)
 
-    async def _scrub_quietly(self, key: ReplicaKey, *, is_deep: bool, is_paced: bool = True) -> None:
+    async def _scrub_quietly(self, key: ReplicaKey, *, is_deep: bool, is_paced: bool = True) -> Verdict:
         """One replica that nobody waits for, at the rate that is allowed where it `is_paced`."""
         began_ms = self._clock.monotonic_ms()
-        read_bytes = REPLICA_BYTES
+        read_bytes, verdict = REPLICA_BYTES, Verdict.UNFINISHED
         try:
             await self._replicas.ready(key)
             await self._replicas.disk.store.purge(key)
-            await self._scrub(key, is_deep=is_deep)
+            verdict = (await self._scrub(key, is_deep=is_deep)).verdict
             if is_deep:
                 read_bytes += await self._replicas.disk.reader.size_bytes(key)
         except RepositoryNotFound:
-            return  # deleted, or set aside, while the pass was on its way
+            return verdict  # deleted, or set aside, while the pass was on its way
         except MeshError as error:
             log.info("scrub_postponed", extra={"repository": key.repository, "error": str(error)})
         if is_deep and is_paced:
             due_ms = lambda: max(1, read_bytes * 1_000 // self._settings.bytes_per_s_max)  # noqa: E731
             await elapse(self._clock, due_ms, since_ms=began_ms)
+        return verdict
 
     # ------------------------------------------------------------ one replica
 

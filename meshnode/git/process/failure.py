@@ -26,7 +26,7 @@ _QUOTING = re.compile(
 _NO_SPACE: Final = "No space left on device"
 _DAMAGE = re.compile(
     r"does not appear to be a git repository|not a git repository|unable to read|unable to stream|failed to read|is corrupt"
-    r"|bad object|inflate|repository corruption|(?m:^fatal: (?:bad tree object [0-9a-f]{40}|invalid (?:parent|commit) position))"
+    r"|bad object|inflate|repository corruption|(?m:^fatal: (?:bad tree object [0-9a-f]{40}|invalid (?:parent|commit) position|offset beyond end of pack))"
 )
 """Words of git's last message that tell of the repository; all its other ones tell of the request."""
 _STORED_DAMAGE = re.compile(

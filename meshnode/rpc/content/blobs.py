@@ -199,6 +199,7 @@ class BlobStreams:
         blobs: list[_Blob | None] = [None] * asked.total
         for index, entry in zip(places, described, strict=True):
             blobs[index] = _Blob(entry, entry.path != ROOT)
+        await read.check_misses(blobs)
         return blobs
 
     async def _objects(self, read: ObjectRead, revisions: Sequence[str]) -> dict[str, ObjectInfo | None]:

@@ -35,4 +35,5 @@ async def find_commits(read: ObjectRead, revisions: Sequence[str]) -> list[Objec
     names = [f"{oid}^{{commit}}" for oid in starts if oid is not None]
     infos = iter(await read.source.objects.look_up(read.key, names))
     found = [None if oid is None else next(infos) for oid in starts]
+    await read.check_misses(found)
     return [None if info is None else info.oid for info in found]

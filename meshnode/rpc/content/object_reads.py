@@ -9,7 +9,7 @@ replica that is reported as soon as damage is met.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Hashable
+from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable
 from contextlib import asynccontextmanager
 from typing import Final, NamedTuple
 
@@ -127,6 +127,11 @@ class ObjectRead:
             for revision in revisions:
                 await self.resolve(revision, ObjectKind.COMMIT)
             raise
+
+    async def check_misses(self, found: Iterable[object]) -> None:
+        """For an answer that says "not there" by a None in `found`. Raises Corrupt: as `Reads.check_files`."""
+        if any(one is None for one in found):
+            await self.source.reads.check_files(self.key)
 
     async def cached(self, question: Hashable, make: Callable[[], Awaitable[Message | bytes]]) -> bytes:
         """The answer to a question that names objects by id only, from memory where it was asked before."""

@@ -141,6 +141,7 @@ class TreeServicer:
 
             async def make() -> tree_pb2.StatResponse:
                 entries = await self._trees.find(read.key, tree, paths)
+                await read.check_misses(entries)
                 there = [entry for entry in entries if entry is not None]
                 described = iter(await self._trees.describe(read.key, there, lfs=True))
                 answer = tree_pb2.StatResponse(tree_oid=tree)

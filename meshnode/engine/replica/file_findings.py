@@ -1,0 +1,54 @@
+"""Remembers what was found of replicas' files, so that asking for what is nowhere stays cheap (`own_faults.py`).
+
+Git never checks an index, and takes what a damaged one hides for absent. Damage shows when a file is read from the disk anew: mostly
+in a replica that nobody has asked for long, of which nothing is remembered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from meshnode.base.keyed_locks import KeyedLocks
+from meshnode.base.lru import LruCache
+from meshnode.core.round import ReplicaKey
+from meshnode.engine.ground.activity import Copy, NodeActivity
+from meshnode.ports import Clock, ReplicaReader
+
+SOUND_MS: Final = 600_000
+"""How long indexes count as sound."""
+DAMAGED_MS: Final = 10_000
+"""How long they count as damaged: somebody may put a file back."""
+REPLICAS_MAX: Final = 5_000
+
+
+class FileFindings:
+    """Those of the replicas that were last asked in vain."""
+
+    def __init__(self, reader: ReplicaReader, activity: NodeActivity, clock: Clock) -> None:
+        self._reader = reader
+        self._activity = activity
+        self._clock = clock
+        self._looks = KeyedLocks()
+        self._indexes: LruCache[ReplicaKey, tuple[Copy, int, Sequence[str]]] = LruCache(REPLICAS_MAX)
+        self._harmless: LruCache[tuple[ReplicaKey, str], bool] = LruCache(REPLICAS_MAX)
+
+    async def damaged_indexes(self, key: ReplicaKey, *, is_fresh: bool = False) -> Sequence[str]:
+        """As `ReplicaReader.damaged_indexes`; by the last look, unless it `is_fresh`. Raises Corrupt."""
+        async with self._looks.hold(key):
+            if not is_fresh and (known := self._indexes.get(key)) is not None:
+                copy, until_ms, damaged = known
+                if not copy.is_gone and self._clock.monotonic_ms() < until_ms:
+                    return damaged
+            copy = self._activity.copy_of(key)
+            damaged = await self._reader.damaged_indexes(key)
+            self._indexes.put(key, (copy, self._clock.monotonic_ms() + (DAMAGED_MS if damaged else SOUND_MS), damaged))
+            return damaged
+
+    def note_harmless(self, key: ReplicaKey, reason: str) -> None:
+        """A replica that was doubted for `reason` has all that its references lead to."""
+        self._harmless.put((key, reason), value=True)
+
+    def is_harmless(self, key: ReplicaKey, reason: str) -> bool:
+        """Whether that was noted."""
+        return self._harmless.get((key, reason)) is not None

@@ -1,0 +1,104 @@
+"""Reads at a replica with damage that git does not complain of: it finds no such object, or another size."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from meshnode.v1 import commit_pb2, tree_pb2
+from tests.e2e.api.caller import Api
+from tests.e2e.cluster import Cluster, git, running_cluster
+from tests.e2e.test_scrub import VICTIM, flip, push, scrub
+from tests.e2e.waiting import wait_until
+
+PATH = b"pictures/first"
+SIZE = 1_200_000
+"""Too large for a push to leave its objects in memory."""
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    off = {"MESHNODE_SCRUB__INTERVAL_MS": "0", "MESHNODE_REPOSITORIES__DELETED_KEPT_MS": "0"}
+    with running_cluster(tmp_path_factory.mktemp("reads") / "mesh", environment=off) as running:
+        yield running
+
+
+@pytest.fixture
+def api(cluster: Cluster) -> Iterator[Api]:
+    with Api(cluster) as caller:
+        yield caller
+
+
+@pytest.fixture
+def index(cluster: Cluster, work: Path, name: str) -> Path:
+    """That of the victim's only pack."""
+    (work / "pictures").mkdir()
+    (work / PATH.decode()).write_bytes(Random(1).randbytes(SIZE))
+    git("add", ".", cwd=work)
+    git("commit", "--quiet", "-m", "picture", cwd=work)
+    push(cluster, name, work, "tip")
+    (found,) = cluster.replica_path(VICTIM, name).glob("objects/pack/*.idx")
+    return found
+
+
+def hide(index: Path, revision: str, work: Path) -> None:
+    flip(index, index.read_bytes().index(bytes.fromhex(git("rev-parse", revision, cwd=work).stdout)) + 10)
+
+
+def stat(api: Api, name: str, path: bytes = PATH) -> tree_pb2.StatResponse:
+    request = tree_pb2.StatRequest(repository=name, revision="main", paths=[path])
+    return api.call("TreeService/Stat", request, tree_pb2.StatResponse, node=VICTIM)
+
+
+def finds_entry(api: Api, name: str) -> bool:
+    return stat(api, name).results[0].entry.size == SIZE
+
+
+def finds_blobs(api: Api, name: str) -> bool:
+    request = tree_pb2.GetBlobsRequest(repository=name, blobs=[{"revision": "main", "path": PATH}], bytes_max=SIZE)
+    answers = api.stream("TreeService/GetBlobs", request, tree_pb2.GetBlobsResponse, node=VICTIM)
+    return sum(len(part.data) for answer in answers for part in answer.parts) == SIZE
+
+
+def finds_commit(api: Api, name: str) -> bool:
+    request = commit_pb2.GetCommitRequest(repository=name, revision="main~1")
+    return api.call("CommitService/GetCommit", request, commit_pb2.GetCommitResponse, node=VICTIM).HasField("commit")
+
+
+def finds_commits(api: Api, name: str) -> bool:
+    request = commit_pb2.GetCommitsRequest(repository=name, revisions=["main~1"])
+    (answer,) = api.stream("CommitService/GetCommits", request, commit_pb2.GetCommitsResponse, node=VICTIM)
+    return answer.results[0].HasField("commit")
+
+
+@pytest.mark.parametrize(
+    ("hidden", "finds"),
+    [
+        ("main~1", finds_commit),
+        ("main~1", finds_commits),
+        ("main^{tree}", finds_entry),
+        ("main:pictures", finds_entry),
+        ("main:pictures", finds_blobs),
+    ],
+)
+def test_what_a_damaged_index_hides_is_read_elsewhere(cluster, api, work, name, index, *, hidden, finds) -> None:
+    damaged = cluster.node_path(VICTIM) / "damaged"
+    before = set(damaged.iterdir())
+    hide(index, hidden, work)
+    assert finds(api, name)
+    wait_until(lambda: set(damaged.iterdir()) - before, deadline_s=30, what="the damaged copy is set aside")
+
+
+def test_a_mended_fork_is_not_doubted_for_ever_for_its_deleted_parent(cluster, api, work, name, index) -> None:
+    fork = f"{name}-fork"
+    cluster.meshnode("repo", "fork", name, fork)
+    cluster.wait_consistent(fork)
+    cluster.meshnode("repo", "delete", name, "--yes")
+    assert scrub(cluster, fork)[0] == 0
+    hide(index, "main:pictures", work)
+    assert finds_entry(api, fork)
+    wait_until(lambda: stat(api, fork, b"none").position.node == f"n{VICTIM}", deadline_s=30, what="it says so itself")
+    assert finds_entry(api, fork)

@@ -1,0 +1,40 @@
+"""How often indexes are read for requests that find nothing."""
+
+import asyncio
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from meshnode.engine.ground.activity import NodeActivity
+from meshnode.engine.replica.file_findings import DAMAGED_MS, SOUND_MS, FileFindings
+from tests.sim.virtual_time import VirtualClock, run_virtual
+from tests.unit.wire.samples import KEY
+
+
+@pytest.mark.parametrize(("found", "good_ms"), [([], SOUND_MS), (["pack-1.idx is damaged"], DAMAGED_MS)])
+def test_one_look_does_for_all_until_it_is_old_or_its_copy_gone(found, good_ms):
+    clock = VirtualClock()
+
+    async def read(_key):
+        await clock.sleep(300)
+        return found
+
+    async def story():
+        look, activity = AsyncMock(side_effect=read), NodeActivity(clock)
+        findings = FileFindings(Mock(damaged_indexes=look), activity, clock)
+
+        async def looks():
+            assert await asyncio.gather(*(findings.damaged_indexes(KEY) for _ in range(9))) == [found] * 9
+            return look.await_count
+
+        assert await looks() == 1
+        await clock.sleep(good_ms - 1)
+        assert await looks() == 1
+        await clock.sleep(1)
+        assert await looks() == 2
+        activity.note_set_aside(KEY)
+        assert await looks() == 3
+        await findings.damaged_indexes(KEY, is_fresh=True)
+        assert await looks() == 4
+
+    run_virtual(story())
