@@ -35,6 +35,7 @@ def make_git_api(parts: NodeParts, forwarder: Forwarder) -> GitApi:
             objects=parts.objects,
             revisions=revisions,
             cache=AnswerCache(),
+            era=lambda: engine.activity.copies_set_aside,
         ),
         forwarder=forwarder,
         streams=StreamForwarder(

@@ -102,3 +102,13 @@ def test_a_mended_fork_is_not_doubted_for_ever_for_its_deleted_parent(cluster, a
     assert finds_entry(api, fork)
     wait_until(lambda: stat(api, fork, b"none").position.node == f"n{VICTIM}", deadline_s=30, what="it says so itself")
     assert finds_entry(api, fork)
+
+
+def test_answers_of_a_damaged_copy_go_with_it(cluster, api, work, name, index) -> None:
+    entries = git("verify-pack", "-v", str(index), cwd=work).stdout.splitlines()
+    offset = next(int(line.split()[4]) for line in entries if f" {SIZE} " in line)
+    flip(index.with_suffix(".pack"), offset, bits=1)
+    assert stat(api, name).results[0].entry.size == SIZE + 1, "git tells a size without reading the object"
+    assert scrub(cluster, name)[1][f"n{VICTIM}"]["verdict"] == "damaged"
+    wait_until(lambda: stat(api, name).position.node == f"n{VICTIM}", what="the new copy answers")
+    assert finds_entry(api, name)

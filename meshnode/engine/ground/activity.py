@@ -45,6 +45,7 @@ class NodeActivity:
         self._full_ms: int | None = None
         self.stall = ""
         """Why the disk takes no writes just now (`engine/replica/disk_watch.py`); "" where it does."""
+        self.copies_set_aside = 0
         self._counters: list[Callable[[], int]] = []
         self._work_counters: list[Callable[[], int]] = []
         self._repairs: dict[ReplicaKey, RepairProgress] = {}
@@ -198,6 +199,7 @@ class NodeActivity:
 
     def note_set_aside(self, key: ReplicaKey) -> None:
         """Note that the damaged copy is out of the way."""
+        self.copies_set_aside += 1
         self._end_copy(key)
         self.end_trouble(key, Trouble.DAMAGED)
 

@@ -46,6 +46,8 @@ class ObjectReads:
     objects: Objects
     revisions: Revisions
     cache: AnswerCache
+    era: Callable[[], int] = lambda: 0
+    """Grows when a damaged copy goes. No answer is kept beyond that: it may have been made of that copy, also by a fork."""
 
     @asynccontextmanager
     async def open(
@@ -65,7 +67,7 @@ class ObjectReads:
         try:
             view = await self.reads.view(name, wanted)
             try:
-                yield ObjectRead(self, view, begun)
+                yield ObjectRead(self, view, begun, self.era())
             except Corrupt as damage:
                 self.reads.report_damage(view.key, str(damage))
                 raise
@@ -82,7 +84,7 @@ class ObjectReads:
 
     def known(self, repository: RepositoryId, question: Hashable) -> bytes | None:
         """The answer to a question that names objects by id only, from memory; None where it is not there."""
-        return self.cache.known((repository, question))
+        return self.cache.known((self.era(), repository, question))
 
 
 @dataclass(frozen=True)
@@ -92,6 +94,7 @@ class ObjectRead:
     source: ObjectReads
     view: ReadView
     begun: BegunLookUp | None = None
+    era: int = 0
 
     @property
     def key(self) -> ReplicaKey:
@@ -140,7 +143,7 @@ class ObjectRead:
             answer = await make()
             return answer if isinstance(answer, bytes) else answer.SerializeToString()
 
-        return await self.source.cache.get((self.key.repository, question), serialised)
+        return await self.source.cache.get((self.era, self.key.repository, question), serialised)
 
     def known(self, question: Hashable) -> bytes | None:
         """The answer to such a question from memory; None where it is not there."""
@@ -148,7 +151,7 @@ class ObjectRead:
 
     def keep(self, question: Hashable, answer: bytes) -> None:
         """Keep an answer, without its position, for the next who asks."""
-        self.source.cache.keep((self.key.repository, question), answer)
+        self.source.cache.keep((self.era, self.key.repository, question), answer)
 
     async def keeping(self, question: Hashable, head: bytes, messages: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         """The messages of a long answer as they come, `head` (with the position) put before the first.

@@ -62,7 +62,7 @@ class RefSelections:
     def __init__(self, ancestry: GitAncestry, tags: GitTags) -> None:
         self._ancestry = ancestry
         self._tags = tags
-        self._kept: LruCache[tuple[ReplicaKey, Generation, RefQuery], Sequence[RefName]] = LruCache(
+        self._kept: LruCache[tuple[int, ReplicaKey, Generation, RefQuery], Sequence[RefName]] = LruCache(
             NAMES_KEPT_MAX, weigh=lambda _, names: len(names), entries_max=KEPT_MAX
         )
 
@@ -72,7 +72,7 @@ class RefSelections:
         Raises:
             InvalidRequest: a malformed pattern. DeadlineExceeded.
         """
-        key = (read.key, read.view.snapshot.generation, query)
+        key = (read.era, read.key, read.view.snapshot.generation, query)
         names = self._kept.get(key)
         if names is None:
             names = await self._make(read, query)
