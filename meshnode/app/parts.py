@@ -142,7 +142,12 @@ class NodeParts:
                     layout.repository,
                     config.limits,
                     AGENT,
-                    SharedAnswers(config.node.data, config.limits, self.metrics.count_clone),
+                    SharedAnswers(
+                        config.node.data,
+                        config.limits,
+                        self.metrics.count_clone,
+                        era=lambda: self.engine.activity.copies_set_aside,
+                    ),
                 ),
                 make_peers=self._make_peers,
                 remotes=self.remotes,

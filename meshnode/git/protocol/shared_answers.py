@@ -68,14 +68,16 @@ class SharedAnswers:
         count: Callable[[str], None] = lambda _: None,
         *,
         open_file: Callable[[Path], int] = _open_nameless,
+        era: Callable[[], int] = lambda: 0,
     ) -> None:
         """`limits.clone_cache_bytes` bounds all answers together, by what they are expected to take; 0 shares nothing.
 
-        `count` is told of each request: "made", "shared" or "alone".
+        `count` is told of each request: "made", "shared" or "alone". `era` grows when a damaged copy goes: a fork's answer may have its bytes.
         """
         self._open_file = partial(open_file, directory)
         self._limits = limits
         self._count = count
+        self._era = era
         self._answers: dict[Hashable, _Answer] = {}
         self._read_out: set[_Answer] = set()
         """Nobody else gets them, and somebody still reads them: they take their room until then."""
@@ -95,6 +97,7 @@ class SharedAnswers:
 
         Raises what the maker raises, for everyone who waits for its answer; Overloaded where the disk is full.
         """
+        key = (self._era(), key)
         answer = self._find(key, snapshot)
         if answer is None and self._limits.clone_cache_bytes:
             size_bytes = max(SMALL_BYTES, await expect_bytes())
