@@ -149,6 +149,7 @@ from meshnode.ports.replicas import (
     ReplicaReader,
     ReplicaState,
     ReplicaStore,
+    StoredPack,
 )
 from meshnode.ports.repository_factors import FactorOfRepository, RepositoryFactors
 from meshnode.ports.services import (
@@ -362,6 +363,7 @@ __all__ = [
     "StageMessage",
     "StageOpen",
     "StagePrepare",
+    "StoredPack",
     "TagObject",
     "Target",
     "Transport",

@@ -229,6 +229,17 @@ class ReplicaStore(Protocol):
         ...
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class StoredPack:
+    """A pack's file on this node."""
+
+    path: str
+    inode: int
+    """Tells it from one that took its place."""
+    size_bytes: int
+    object_format: str
+
+
 class ReplicaReader(Protocol):
     """What can be asked of a replica on this node's disk."""
 
@@ -273,6 +284,14 @@ class ReplicaReader(Protocol):
         Raises:
             Corrupt: state, history, journal or references cannot be read back.
         """
+        ...
+
+    async def list_packs(self, key: ReplicaKey) -> Sequence[StoredPack]:
+        """The packs that a replica reads, borrowed ones too; none where there is no replica. Raises Corrupt."""
+        ...
+
+    async def is_pack_sound(self, pack: StoredPack) -> bool:
+        """Whether a pack has its checksum, or is gone. Reads all of it."""
         ...
 
     async def damaged_indexes(self, key: ReplicaKey) -> Sequence[str]:

@@ -1,7 +1,8 @@
-"""Reads at a replica with damage that git does not complain of: it finds no such object, or another size."""
+"""Reads at a replica with damage that git does not complain of: it finds no such object, tells another size, or sends it on."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -11,7 +12,7 @@ import pytest
 from meshnode.v1 import commit_pb2, tree_pb2
 from tests.e2e.api.caller import Api
 from tests.e2e.cluster import Cluster, git, running_cluster
-from tests.e2e.test_scrub import VICTIM, flip, push, scrub
+from tests.e2e.test_scrub import VICTIM, flip, flip_a_byte_in_a_pack, push, scrub
 from tests.e2e.waiting import wait_until
 
 PATH = b"pictures/first"
@@ -21,8 +22,12 @@ SIZE = 1_200_000
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    off = {"MESHNODE_SCRUB__INTERVAL_MS": "0", "MESHNODE_REPOSITORIES__DELETED_KEPT_MS": "0"}
-    with running_cluster(tmp_path_factory.mktemp("reads") / "mesh", environment=off) as running:
+    settings = {
+        "MESHNODE_SCRUB__INTERVAL_MS": str(90 * 86_400_000),
+        "MESHNODE_SCRUB__QUICK_INTERVAL_MS": "1000",
+        "MESHNODE_REPOSITORIES__DELETED_KEPT_MS": "0",
+    }
+    with running_cluster(tmp_path_factory.mktemp("reads") / "mesh", environment=settings) as running:
         yield running
 
 
@@ -102,6 +107,24 @@ def test_a_mended_fork_is_not_doubted_for_ever_for_its_deleted_parent(cluster, a
     assert finds_entry(api, fork)
     wait_until(lambda: stat(api, fork, b"none").position.node == f"n{VICTIM}", deadline_s=30, what="it says so itself")
     assert finds_entry(api, fork)
+
+
+@pytest.mark.parametrize("suffix", ["", "-fork"])
+def test_a_clone_that_got_damaged_bytes_has_the_replica_replaced(cluster, work, name, index, suffix) -> None:
+    def clone():
+        return git("clone", "--quiet", "--bare", cluster.url(VICTIM, name + suffix), str(work / "clone"), check=False)
+
+    if suffix:
+        cluster.meshnode("repo", "fork", name, name + suffix)
+        cluster.wait_consistent(name + suffix)
+    damaged = cluster.node_path(VICTIM) / "damaged"
+    before = set(damaged.iterdir())
+    flip_a_byte_in_a_pack(index.parents[2], work)
+    os.utime(index.with_suffix(".pack"), (1, 1))  # rot makes no file new, and git looks into the newest first
+    assert "pack has bad object" in clone().stderr
+    wait_until(lambda: set(damaged.iterdir()) - before, deadline_s=30, what="the damaged copy is set aside")
+    cluster.wait_consistent(name)
+    assert clone().returncode == 0
 
 
 def test_answers_of_a_damaged_copy_go_with_it(cluster, api, work, name, index) -> None:

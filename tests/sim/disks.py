@@ -23,6 +23,7 @@ from meshnode.ports import (
     ReplicaState,
     Sender,
     SmallPush,
+    StoredPack,
     WholePack,
 )
 from tests.sim.auditor import Auditor
@@ -191,6 +192,12 @@ class _Reader:
     async def inspect(self, key: ReplicaKey, *, is_deep: bool) -> Inspection:
         await self._process.gate()
         return await self._inner.inspect(key, is_deep=is_deep)
+
+    async def list_packs(self, key: ReplicaKey) -> Sequence[StoredPack]:
+        return await self._inner.list_packs(key)
+
+    async def is_pack_sound(self, pack: StoredPack) -> bool:
+        return await self._inner.is_pack_sound(pack)
 
     async def damaged_indexes(self, key: ReplicaKey) -> Sequence[str]:
         return await self._inner.damaged_indexes(key)

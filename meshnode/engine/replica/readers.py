@@ -26,6 +26,7 @@ class Readers:
         self._clock = clock
         self._on_doubt = on_doubt
         self._reading: Counter[ReplicaKey] = Counter()
+        self._sent: Counter[ReplicaKey] = Counter()
         self._last_ms: LruCache[ReplicaKey, int] = LruCache(REPLICAS_MAX)
 
     def note(self, key: ReplicaKey) -> None:
@@ -35,9 +36,11 @@ class Readers:
     async def counted(self, key: ReplicaKey, chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         """Pass the chunks on; whoever takes them is a reader until the end."""
         self._reading[key] += 1
+        sent_bytes = 0
         try:
             async with aclosing(chunks) as source:  # type: ignore[type-var]
                 async for chunk in source:
+                    sent_bytes += len(chunk)
                     yield chunk
         except (Corrupt, NotFound) as damage:
             self._on_doubt(key, str(damage))
@@ -47,6 +50,13 @@ class Readers:
             if not self._reading[key]:
                 del self._reading[key]
             self.note(key)
+            if key in self._sent or len(self._sent) < REPLICAS_MAX:
+                self._sent[key] += sent_bytes
+
+    def take_sent(self) -> Counter[ReplicaKey]:
+        """Bytes that were sent to the readers who have ended since the last call."""
+        sent, self._sent = self._sent, Counter()
+        return sent
 
     def quiet_since_ms(self, key: ReplicaKey) -> int | None:
         """Monotonic time of the last reader's end, 0 for none lately; None while somebody reads."""

@@ -43,6 +43,7 @@ from meshnode.engine.replica.looks import look_quickly
 from meshnode.engine.replica.lost_files import AGAIN_MS, LostFiles
 from meshnode.engine.replica.repairer import SETTLE_MS
 from meshnode.engine.replica.replicas import Replicas
+from meshnode.engine.replica.served_packs import ServedPacks
 from meshnode.ports import ScrubReport, Trouble
 
 log = logging.getLogger("meshnode.engine")
@@ -116,6 +117,7 @@ class Scrubber:
         """Begin to look in the background, when and where the settings want it."""
         self._supervisor.keep("scrub-quick", self._look_forever)
         self._supervisor.keep("scrub-deep", self._read_forever)
+        self._supervisor.keep("scrub-served", ServedPacks(self._replicas, self._clock, self._settings).run_forever)
         self._lost_files.start()
 
     async def scrub(self, key: ReplicaKey) -> ScrubReport:

@@ -33,6 +33,7 @@ from meshnode.ports import (
     RefsSnapshot,
     Sender,
     SmallPush,
+    StoredPack,
     WholePack,
 )
 
@@ -109,6 +110,16 @@ class MemoryReplicaReader:
             problems=tuple(problems),
             absent=tuple(replica.absent),
         )
+
+    async def list_packs(self, key: ReplicaKey) -> Sequence[StoredPack]:
+        """Objects in memory lie in no pack."""
+        del key
+        return ()
+
+    async def is_pack_sound(self, pack: StoredPack) -> bool:
+        """None is there."""
+        del pack
+        return True
 
     async def damaged_indexes(self, key: ReplicaKey) -> Sequence[str]:
         """Objects in memory have no index."""

@@ -6,7 +6,7 @@ import hashlib
 import logging
 import os
 from collections.abc import Coroutine, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -26,10 +26,10 @@ from meshnode.git.replica.absent import absent_files
 from meshnode.git.replica.checksums import is_sound
 from meshnode.git.replica.derived_files import remove_damaged_derived_files
 from meshnode.git.replica.former_lenders import leave_out_damaged
-from meshnode.git.replica.frozen import frozen
+from meshnode.git.replica.frozen import frozen, shared_objects
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
-from meshnode.ports import Inspection, RefsSnapshot, ReplicaState
+from meshnode.ports import Inspection, RefsSnapshot, ReplicaState, StoredPack
 from meshnode.telemetry.access import notes_here
 
 log = logging.getLogger("meshnode.git")
@@ -135,6 +135,16 @@ class GitReplicaReader:
             causes = await leave_out_damaged(self._replicas, state, place)
             problems = await self._check_objects(place)
             return replace(seen, problems=(*causes, *problems) if problems else ())
+
+    async def list_packs(self, key: ReplicaKey) -> Sequence[StoredPack]:
+        """Its own packs and those that it borrows. Raises Corrupt."""
+        if (state := await self._replicas.load_state(key)) is None:
+            return ()
+        return await on_disk(_stored_packs, self._replicas.layout.repository(key), state.object_format)
+
+    async def is_pack_sound(self, pack: StoredPack) -> bool:
+        """Whether a pack has its checksum, or is gone."""
+        return await is_sound(Path(pack.path), pack.object_format)
 
     async def damaged_indexes(self, key: ReplicaKey) -> Sequence[str]:
         """Indexes of packs that lack their checksum. Raises Corrupt."""
@@ -253,6 +263,20 @@ def _list_tips(refs: Mapping[RefName, RefValue]) -> bytes:
 def _sum_of(lines: bytes) -> int:
     sha256 = hashlib.sha256
     return sum(int.from_bytes(sha256(line).digest(), "big") for line in lines.split(b"\n") if line)
+
+
+def _stored_packs(git_dir: Path, object_format: str) -> list[StoredPack]:
+    packs = []
+    for objects in (git_dir / "objects", *shared_objects(git_dir).values()):
+        for path in find_names(objects / "pack", ["pack-*.pack"]):
+            with suppress(FileNotFoundError):
+                found = path.stat()
+                packs.append(
+                    StoredPack(
+                        path=str(path), inode=found.st_ino, size_bytes=found.st_size, object_format=object_format
+                    )
+                )
+    return packs
 
 
 def _tree_bytes(path: Path) -> int:
