@@ -2,7 +2,8 @@
 
 import pytest
 
-from meshnode.git.process.failure import stored_damage
+from meshnode.base.errors import Corrupt
+from meshnode.git.process.failure import failure_of, stored_damage
 
 OID = "a" * 40
 
@@ -32,3 +33,8 @@ def test_damage_is_told_without_the_nodes_paths(stderr):
 )
 def test_a_bad_pack_and_its_words_are_no_damage(stderr):
     assert stored_damage(stderr) is None
+
+
+@pytest.mark.parametrize("what", ["packfile (truncated pack?)", "pack index for a.pack (truncated index?)"])
+def test_an_index_that_points_beyond_its_files_is_damage(what, tmp_path):
+    assert isinstance(failure_of("merge", 128, f"fatal: offset beyond end of {what}\n", tmp_path), Corrupt)
