@@ -35,7 +35,7 @@ class FileFindings:
 
     async def damaged_indexes(self, key: ReplicaKey, *, is_fresh: bool = False) -> Sequence[str]:
         """As `ReplicaReader.damaged_indexes`; by the last look, unless it `is_fresh`. Raises Corrupt."""
-        async with self._looks.hold(key):
+        async with self._looks.hold((key, is_fresh)):
             if not is_fresh and (known := self._indexes.get(key)) is not None:
                 copy, until_ms, damaged = known
                 if not copy.is_gone and self._clock.monotonic_ms() < until_ms:

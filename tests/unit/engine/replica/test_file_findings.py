@@ -38,3 +38,23 @@ def test_one_look_does_for_all_until_it_is_old_or_its_copy_gone(found, good_ms):
         assert await looks() == 4
 
     run_virtual(story())
+
+
+def test_no_read_waits_behind_the_looks_of_refused_pushes():
+    clock = VirtualClock()
+
+    async def read(_key):
+        await clock.sleep(300)
+        return []
+
+    async def story():
+        findings = FileFindings(Mock(damaged_indexes=read), NodeActivity(clock), clock)
+        await findings.damaged_indexes(KEY)
+        pushes = asyncio.gather(*(findings.damaged_indexes(KEY, is_fresh=True) for _ in range(9)))
+        await clock.sleep(1)
+        began_ms = clock.monotonic_ms()
+        await findings.damaged_indexes(KEY)
+        assert clock.monotonic_ms() == began_ms
+        await pushes
+
+    run_virtual(story())
