@@ -1,6 +1,6 @@
 """Remembers what was found of replicas' files, so that asking for what is nowhere stays cheap (`own_faults.py`).
 
-Git never checks an index, and takes what a damaged one hides for absent. Damage shows when a file is read from the disk anew: mostly
+Git reads an index unchecked, and takes what a damaged one hides for absent. Damage shows when a file is read from the disk anew: mostly
 in a replica that nobody has asked for long, of which nothing is remembered.
 """
 
@@ -19,6 +19,8 @@ SOUND_MS: Final = 600_000
 """How long indexes count as sound."""
 DAMAGED_MS: Final = 10_000
 """How long they count as damaged: somebody may put a file back."""
+HARMLESS_MS: Final = 3_600_000
+"""How long a doubt counts as settled. Not for ever: a fork's goes on to its parent, whose scrub may come to no end."""
 REPLICAS_MAX: Final = 5_000
 
 
@@ -31,7 +33,7 @@ class FileFindings:
         self._clock = clock
         self._looks = KeyedLocks()
         self._indexes: LruCache[ReplicaKey, tuple[Copy, int, Sequence[str]]] = LruCache(REPLICAS_MAX)
-        self._harmless: LruCache[tuple[ReplicaKey, str], bool] = LruCache(REPLICAS_MAX)
+        self._harmless: LruCache[tuple[ReplicaKey, str], int] = LruCache(REPLICAS_MAX)
 
     async def damaged_indexes(self, key: ReplicaKey, *, is_fresh: bool = False) -> Sequence[str]:
         """As `ReplicaReader.damaged_indexes`; by the last look, unless it `is_fresh`. Raises Corrupt."""
@@ -47,8 +49,8 @@ class FileFindings:
 
     def note_harmless(self, key: ReplicaKey, reason: str) -> None:
         """A replica that was doubted for `reason` has all that its references lead to."""
-        self._harmless.put((key, reason), value=True)
+        self._harmless.put((key, reason), self._clock.monotonic_ms() + HARMLESS_MS)
 
     def is_harmless(self, key: ReplicaKey, reason: str) -> bool:
-        """Whether that was noted."""
-        return self._harmless.get((key, reason)) is not None
+        """Whether that was noted lately."""
+        return self._clock.monotonic_ms() < (self._harmless.get((key, reason)) or 0)

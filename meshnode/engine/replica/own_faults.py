@@ -25,7 +25,7 @@ async def check_files(replicas: Replicas, key: ReplicaKey, refusal: MeshError | 
     """Raises Corrupt where a file is gone or an index damaged, also of a replica that this one shares objects with; it is looked at then.
 
     Where a write's `refusal` may be for want of an object, no earlier finding counts. Else a deleted parent's faults, which stay for
-    ever, count until the fork is found whole.
+    ever, count unless the fork was lately found whole.
     """
     misses_objects = refusal is not None and refusal.message.startswith((OBJECTS_MISSING, GIT_REFUSED_PACK))
     place: ReplicaKey | None = key

@@ -64,8 +64,8 @@ class ServedPacks:
         account.sent_bytes += sent_bytes
         now_ms = self._clock.monotonic_ms()
         if is_due := account.sent_bytes * SENT_PARTS >= pack.size_bytes and now_ms >= account.rests_until_ms:
-            account.sent_bytes, account.rests_until_ms = 0, now_ms + REST_MS
             account.is_sound = await self._replicas.disk.reader.is_pack_sound(pack)
+            account.sent_bytes, account.rests_until_ms = 0, now_ms + REST_MS
         reason = f"{pack.path} (inode {pack.inode}) is damaged"
         if not account.is_sound and not self._replicas.findings.is_harmless(key, reason):
             self._replicas.on_doubt(key, reason)

@@ -59,6 +59,9 @@ def test_each_replica_that_reads_a_damaged_pack_is_doubted_until_it_is_found_who
         replicas.findings.note_harmless(*replicas.on_doubt.call_args.args)
         await fetch(8_000, "fork")
         assert [call.args[0] for call in replicas.on_doubt.call_args_list] == [KEY, "fork"]
+        await CLOCK.sleep(3_600_000)
+        await fetch(1, "fork")
+        assert replicas.on_doubt.call_count == 3, "the scrub of its parent may have come to no end"
 
     play(story)
 
@@ -67,6 +70,14 @@ def test_checks_go_on_after_a_failure():
     async def story(replicas, fetch):
         replicas.disk.reader.list_packs.side_effect = [Hindered("too many open files"), [PACK]]
         assert [await fetch(8_000), await fetch(8_000)] == [0, 1]
+
+    play(story)
+
+
+def test_a_check_that_failed_earns_no_rest():
+    async def story(replicas, fetch):
+        replicas.disk.reader.is_pack_sound.side_effect = [Hindered("too many open files"), True]
+        assert [await fetch(8_000), await fetch(1)] == [1, 2]
 
     play(story)
 
