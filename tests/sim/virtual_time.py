@@ -87,11 +87,12 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         _loop: asyncio.AbstractEventLoop,
         work: Coroutine[Any, Any, Any] | Generator[Any, None, Any],
         context: Context | None = None,
+        name: str | None = None,
     ) -> NumberedTask:
         number = next(self._numbers)
         task: NumberedTask = NumberedTask.__new__(NumberedTask)
         task.number = number
-        task.__init__(work, loop=self, name=f"task-{number}", context=context)  # type: ignore[misc]
+        task.__init__(work, loop=self, name=name or f"task-{number}", context=context)  # type: ignore[misc]
         return task
 
     def time(self) -> float:
