@@ -59,7 +59,8 @@ from meshnode.cli import main, root
 def work():
     with tempfile.TemporaryDirectory(dir={str(tmp_path)!r}):
         print("at work", flush=True)
-        signal.pause()
+        while True:  # `signal.pause` misses one that comes right before it
+            pass
 root._COMMANDS["work"] = ("__main__:work", "")
 for number in (signal.SIGTERM, signal.SIGHUP):  # whoever runs the tests may have them ignored
     signal.signal(number, signal.SIG_DFL)
