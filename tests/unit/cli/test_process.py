@@ -37,10 +37,18 @@ def cluster(layout: Layout, base_port: int) -> ClusterFile:
     return make_cluster_files(layout, blueprint, None)
 
 
+def can_spawn_sessions() -> bool:
+    try:
+        os.waitpid(os.posix_spawnp("true", ["true"], os.environ, setsid=True), 0)
+    except NotImplementedError:
+        return False
+    return True
+
+
 def test_a_started_process_is_found_in_its_own_session_and_stopped(layout: Layout, cluster: ClusterFile) -> None:
     started = start_process(layout, N1, fake_command())
     assert find_process(layout, N1) == started.pid
-    assert os.getsid(started.pid) == started.pid
+    assert (os.getsid if can_spawn_sessions() else os.getpgid)(started.pid) == started.pid
     wait_until_ready(layout, cluster.nodes[:1], [started])
     assert stop_processes(layout, [N1]) == {N1: "stopped"}
     assert find_process(layout, N1) is None
