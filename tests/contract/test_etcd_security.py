@@ -3,24 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import ipaddress
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from meshnode.base.errors import CatalogUnavailable, Forbidden, OutcomeUnknown, Unauthenticated
 from meshnode.catalog.etcd import EtcdCatalog
 from meshnode.config import CatalogSettings
 from meshnode.ports import Put
 from tests.contract.etcd_cluster import ClusterTls, EtcdCluster
+from tests.unit.auth.authority import Authority
 
 DEADLINE_MS = 8_000
 """Etcd works long at a password, on a busy machine for more than the default."""
@@ -49,68 +44,20 @@ async def insist(attempt: Callable[[], Awaitable[object]]) -> None:
 # ---------------------------------------------------------------- TLS
 
 
-class Authority:
-    """A certificate authority of the test's own."""
-
-    def __init__(self, directory: Path, name: str) -> None:
-        self._directory = directory
-        self._key = ec.generate_private_key(ec.SECP256R1())
-        self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
-        certificate = (
-            self._builder(self._name, self._key)
-            .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
-            .sign(self._key, hashes.SHA256())
-        )
-        self.file = directory / f"{name}.pem"
-        self.file.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
-
-    def issue(self, name: str, address: str = "127.0.0.1") -> tuple[Path, Path]:
-        """Files of a certificate and its key, for servers and clients."""
-        key = ec.generate_private_key(ec.SECP256R1())
-        usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        certificate = (
-            self._builder(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)]), key)
-            .add_extension(x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address(address))]), critical=False)
-            .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-            .sign(self._key, hashes.SHA256())
-        )
-        cert_file, key_file = self._directory / f"{name}.crt", self._directory / f"{name}.key"
-        cert_file.write_bytes(certificate.public_bytes(serialization.Encoding.PEM))
-        key_file.write_bytes(
-            key.private_bytes(
-                serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-            )
-        )
-        return cert_file, key_file
-
-    def _builder(self, subject: x509.Name, key: ec.EllipticCurvePrivateKey) -> x509.CertificateBuilder:
-        now = datetime.now(UTC)
-        return (
-            x509.CertificateBuilder()
-            .subject_name(subject)
-            .issuer_name(self._name)
-            .public_key(key.public_key())
-            .serial_number(x509.random_serial_number())
-            .not_valid_before(now - timedelta(hours=1))
-            .not_valid_after(now + timedelta(hours=1))
-        )
-
-
 @pytest.fixture(scope="module")
 def tls_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EtcdCluster]:
     directory = tmp_path_factory.mktemp("tls")
-    authority = Authority(directory, "authority")
-    cert_file, key_file = authority.issue("server")
-    client_cert_file, client_key_file = authority.issue("client")
+    authority = Authority(directory)
+    server, client = authority.issue("server"), authority.issue("client")
     cluster = EtcdCluster(
         directory / "etcd",
         size=1,
         tls=ClusterTls(
-            ca_file=authority.file,
-            cert_file=cert_file,
-            key_file=key_file,
-            client_cert_file=client_cert_file,
-            client_key_file=client_key_file,
+            ca_file=authority.ca_file,
+            cert_file=Path(server.cert_file),
+            key_file=Path(server.key_file),
+            client_cert_file=Path(client.cert_file),
+            client_key_file=Path(client.key_file),
         ),
     )
     try:
@@ -150,8 +97,8 @@ async def test_a_client_without_tls_or_certificate_gets_no_answer_within_the_dea
 
 
 async def test_a_member_of_another_authority_is_not_believed(tls_cluster: EtcdCluster, tmp_path: Path) -> None:
-    stranger = Authority(tmp_path, "stranger")
-    settings = replace(tls_settings(tls_cluster), ca_file=str(stranger.file), deadline_ms=500)
+    stranger = Authority(tmp_path)
+    settings = replace(tls_settings(tls_cluster), ca_file=str(stranger.ca_file), deadline_ms=500)
     async with connected(settings) as catalog:
         with pytest.raises(CatalogUnavailable, match="no etcd member can be reached"):
             await catalog.get(["a"])

@@ -18,7 +18,7 @@ from meshnode.ports.positions import PositionsUnavailable
 from meshnode.positions.redis import RedisPositions
 from tests.contract.etcd_cluster import free_ports
 from tests.contract.redis_server import RedisServer, SentinelPair, SmallCluster
-from tests.contract.test_etcd_security import Authority
+from tests.unit.auth.authority import Authority
 
 
 @asynccontextmanager
@@ -105,27 +105,27 @@ def save_again(file: Path | str, encoding: str) -> None:
 
 
 async def test_tls_with_the_right_authority_is_taken_and_with_another_refused(tmp_path: Path) -> None:
-    ours, other = Authority(tmp_path, "ours"), Authority(tmp_path, "other")
-    certificate, key = ours.issue("redis")
-    tls = {"tls-cert-file": str(certificate), "tls-key-file": str(key), "tls-ca-cert-file": str(ours.file)}
+    ours, other = Authority(tmp_path / "ours"), Authority(tmp_path / "other")
+    redis, node = ours.issue("redis"), ours.issue("node")
+    tls = {"tls-cert-file": redis.cert_file, "tls-key-file": redis.key_file, "tls-ca-cert-file": str(ours.ca_file)}
     server = RedisServer(tmp_path / "redis", {"tls-port": str(free_ports(1)[0]), "tls-auth-clients": "yes", **tls})
     try:
         server.start()
         url = f"rediss://127.0.0.1:{server.options['tls-port']}"
-        shown = dict(zip(("cert_file", "key_file"), map(str, ours.issue("node")), strict=True))
-        async with store_at(url, ca_file=str(ours.file), **shown) as store:
+        shown = {"cert_file": node.cert_file, "key_file": node.key_file}
+        async with store_at(url, ca_file=str(ours.ca_file), **shown) as store:
             await store.check()
             await store.begin("e")
             assert await store.swap("e", "k", None, b"a") == b"a"
-        async with store_at(url, ca_file=str(other.file), **shown) as store:
+        async with store_at(url, ca_file=str(other.ca_file), **shown) as store:
             with pytest.raises(PositionsUnavailable, match="certificate"):
                 await store.check()
-        for file in (ours.file, *shown.values()):
-            save_again(file, "utf-16" if file == ours.file else "utf-8-sig")
-        async with store_at(url, ca_file=str(ours.file), **shown) as store:
+        for file in (ours.ca_file, *shown.values()):
+            save_again(file, "utf-16" if file == ours.ca_file else "utf-8-sig")
+        async with store_at(url, ca_file=str(ours.ca_file), **shown) as store:
             await store.check()
         save_again(shown["key_file"], "utf-16")
-        async with store_at(url, ca_file=str(ours.file), **shown) as store:
+        async with store_at(url, ca_file=str(ours.ca_file), **shown) as store:
             with pytest.raises(PositionsUnavailable, match="save it as UTF-8"):
                 await store.check()
     finally:

@@ -14,6 +14,17 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import NameOID
 
 _Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
+_SIGNS = x509.KeyUsage(
+    digital_signature=False,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    key_cert_sign=True,
+    crl_sign=True,
+    encipher_only=False,
+    decipher_only=False,
+)
 
 
 @dataclass(frozen=True)
@@ -28,7 +39,9 @@ class Files:
 class Authority:
     """Signs certificates and writes them to files."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *, is_strict: bool = True) -> None:
+        """Unless it `is_strict`, its own certificate names no usage, as one by `openssl req -x509`."""
+        self._is_strict = is_strict
         self._directory = directory
         self._key = ec.generate_private_key(ec.SECP256R1())
         self._name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"authority of {directory.name}")])
@@ -84,7 +97,12 @@ class Authority:
             .not_valid_before(now - timedelta(hours=1))
             .not_valid_after(now + lasts)
             .add_extension(x509.BasicConstraints(ca=is_authority, path_length=None), critical=True)
+            # Python 3.13 and later believe no chain without these three
+            .add_extension(x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
+            .add_extension(x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()), critical=False)
         )
+        if is_authority and self._is_strict:
+            certificate = certificate.add_extension(_SIGNS, critical=True)
         if names:
             certificate = certificate.add_extension(x509.SubjectAlternativeName(names), critical=False)
         return certificate.sign(self._key, hashes.SHA256())
