@@ -42,12 +42,13 @@ def read_page(url: str, path: str, *, timeout_s: float) -> Page:
     host, port = parts.hostname or "", parts.port
     if parts.scheme != "https":
         return _read(http.client.HTTPConnection(host, port, timeout=timeout_s), path)
+    context = ssl.create_default_context()
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 and later ask more of a certificate than git does
     try:
-        return _read(http.client.HTTPSConnection(host, port, timeout=timeout_s), path)
+        return _read(http.client.HTTPSConnection(host, port, timeout=timeout_s, context=context), path)
     except ssl.SSLCertVerificationError as error:
-        anyone = ssl.create_default_context()
-        anyone.check_hostname, anyone.verify_mode = False, ssl.CERT_NONE
-        connection = http.client.HTTPSConnection(host, port, timeout=timeout_s, context=anyone)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        connection = http.client.HTTPSConnection(host, port, timeout=timeout_s, context=context)
         return _read(connection, path, distrust=error.verify_message)
 
 

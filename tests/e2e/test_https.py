@@ -24,7 +24,7 @@ SOON_S = 120.0
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:
-    return Authority(tmp_path_factory.mktemp("authority"))
+    return Authority(tmp_path_factory.mktemp("authority"), is_strict=False)
 
 
 @pytest.fixture(scope="module")
@@ -86,6 +86,13 @@ def test_commands_name_and_use_the_urls_that_nodes_have(
     monkeypatch.setenv("SSL_CERT_FILE", str(authority.ca_file))
     trusting_now = {check["check"]: check["status"] for check in secured.json("doctor")}
     assert trusting_now["n1 ready"] == "ok"
+
+
+def test_a_certificate_that_git_takes_is_trusted_by_a_strict_python_too(secured, authority, monkeypatch) -> None:
+    strict = ssl.create_default_context(cafile=authority.ca_file)
+    strict.verify_flags |= ssl.VERIFY_X509_STRICT
+    monkeypatch.setattr(ssl, "create_default_context", lambda: strict)
+    assert read_page(url(secured, 1), "/healthz", timeout_s=SOON_S).distrust == ""
 
 
 def test_a_renewed_certificate_is_taken_while_a_connection_goes_on(
