@@ -25,6 +25,7 @@ from meshnode.app.huge_pages import use_huge_pages
 from meshnode.app.identity import wait_for_identity
 from meshnode.app.node import RunningNode
 from meshnode.app.notify import READY, STOPPING, notify
+from meshnode.app.open_files import allow_open_files
 from meshnode.auth.private_directory import find_exposure
 from meshnode.base.background import readers_pool
 from meshnode.base.errors import CatalogUnavailable, MeshError
@@ -70,6 +71,7 @@ def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
     """Run a server in this process to its end; the process's exit code."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.set_threshold(*GARBAGE_AFTER)
+    allow_open_files()
     keep_freed_buffers()
     take_wakeups_at_once()
 

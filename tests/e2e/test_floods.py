@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import socket
+import subprocess
+import sys
+from contextlib import ExitStack
+
 import pytest
 
 from tests.bench.api_load import ApiLoad
 from tests.bench.push_load import PushLoad
-from tests.e2e.cluster import git, list_refs, running_cluster
+from tests.e2e.cluster import READY_S, git, list_refs, running_cluster
 
 WRITERS, PUSHES, TAGS = 6, 15, 5
 
@@ -102,3 +107,15 @@ def test_a_flood_by_the_api_is_there_after_all_nodes_were_killed(own_cluster, tm
             assert git("rev-list", "--count", tip, cwd=clone).stdout.split() == [str(PUSHES + 2)]
     cluster.wait_consistent(slug)
     cluster.meshnode("repo", "verify", slug)
+
+
+def test_a_node_serves_more_connections_than_the_soft_limit_of_its_shell_allows(own_cluster, work):
+    cluster, limit = own_cluster, 256
+    cluster.stop(1)
+    start = [sys.executable, "-m", "meshnode", "start", "n1", "--data", str(cluster.data)]
+    subprocess.run(["prlimit", f"--nofile={limit}:", *start], check=True, timeout=2 * READY_S)
+    with ExitStack() as resting:
+        for _ in range(limit):
+            resting.enter_context(socket.create_connection(("127.0.0.1", cluster.http_port(1))))
+        git("push", cluster.url(1, "flood/crowd"), "main", cwd=work)
+        cluster.wait_consistent("flood/crowd")

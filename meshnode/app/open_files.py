@@ -1,0 +1,27 @@
+"""Lets a server open as many files as its connections, git processes and replicas need together.
+
+Shells and some container runtimes start a program with a soft limit of 1,024, for the sake of select(2), and leave it to raise that.
+Source: getrlimit(2); systemd.exec(5), LimitNOFILE.
+"""
+
+from __future__ import annotations
+
+import logging
+import resource
+from typing import Final
+
+log = logging.getLogger("meshnode.app")
+
+WANTED: Final = 65_536
+"""Not all that the hard limit gives, which may be a billion: hooks inherit it, and some programs close each number in turn."""
+NEEDED: Final = 8_192
+"""Twice the requests that the HTTP server has at once."""
+
+
+def allow_open_files() -> None:
+    """Raise this process's soft limit; warn where the hard one is too low."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if soft < (allowed := min(hard, WANTED)):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
+    if hard < NEEDED:
+        log.warning("few_open_files", extra={"limit": hard, "advice": f"raise the hard limit (nofile) to {WANTED}"})

@@ -1,0 +1,25 @@
+"""A server takes the open files that it may have, and says where they are few."""
+
+import resource
+
+import pytest
+
+from meshnode.app.open_files import allow_open_files
+
+
+@pytest.mark.parametrize(
+    ("soft", "hard", "after", "warnings"),
+    [
+        (1_024, 524_288, 65_536, []),
+        (1_024, 8_192, 8_192, []),
+        (1_024, 4_096, 4_096, ["few_open_files"]),
+        (100_000, 524_288, 100_000, []),
+    ],
+)
+def test_the_soft_limit_rises_and_never_falls(monkeypatch, caplog, *, soft, hard, after, warnings):
+    limits = {resource.RLIMIT_NOFILE: (soft, hard)}
+    monkeypatch.setattr(resource, "getrlimit", limits.__getitem__)
+    monkeypatch.setattr(resource, "setrlimit", limits.__setitem__)
+    allow_open_files()
+    assert limits == {resource.RLIMIT_NOFILE: (after, hard)}
+    assert caplog.messages == warnings
