@@ -15,6 +15,8 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
+from meshnode.presence import is_there
+
 COMMIT: Final = "$Format:%H$"
 """A commit, or in a source checkout what git would put one in the place of."""
 
@@ -44,7 +46,7 @@ def shorten(commit: str) -> str:
 
 def ask_git(source: Path) -> str:
     """The commit that is checked out in `source` itself; a repository around it is another project's."""
-    if not (source / ".git").exists():
+    if not is_there(source / ".git"):
         return UNKNOWN
     command = ["git", f"--git-dir={source / '.git'}", f"--work-tree={source}"]
     # Whoever runs a program from a directory trusts its owner already.

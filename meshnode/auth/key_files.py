@@ -14,6 +14,7 @@ from pathlib import Path
 from meshnode.auth.keys import PrivateKey, load_or_create_private_key, load_private_key
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.presence import is_there
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +30,7 @@ class KeyFiles:
 
     def load(self) -> tuple[PrivateKey, PrivateKey | None]:
         """The key and, where there is one, its successor. Raises InvalidRequest: as `load_private_key`."""
-        return load_private_key(self.path), load_private_key(self.next_path) if self.next_path.exists() else None
+        return load_private_key(self.path), load_private_key(self.next_path) if is_there(self.next_path) else None
 
     def make_next(self) -> PrivateKey:
         """Make a successor, durably; the one that is there already, where there is one. Raises InvalidRequest."""
@@ -42,7 +43,7 @@ class KeyFiles:
             InvalidRequest: the files cannot be changed.
         """
         try:
-            if self.next_path.exists():
+            if is_there(self.next_path):
                 self.next_path.replace(self.path)
             directory = os.open(self.path.parent, os.O_RDONLY | os.O_DIRECTORY)
             try:

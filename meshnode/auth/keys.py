@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from meshnode.auth.private_directory import make_private_directory
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.texts import plain_text
+from meshnode.presence import is_there
 
 KEY_BITS: Final = 2048
 """Size of keys made here, and the smallest accepted."""
@@ -148,7 +149,7 @@ def load_or_create_private_key(path: Path) -> PrivateKey:
     Raises:
         InvalidRequest: as `load_private_key`, or the file cannot be made.
     """
-    if path.exists():
+    if is_there(path):
         return load_private_key(path)
     key = PrivateKey.generate()
     try:

@@ -13,6 +13,8 @@ import stat
 from pathlib import Path
 from typing import Final
 
+from meshnode.presence import is_directory
+
 PRIVATE: Final = 0o700
 _GROUP: Final = stat.S_IRGRP | stat.S_IXGRP
 _OTHERS: Final = stat.S_IROTH | stat.S_IXOTH
@@ -23,7 +25,7 @@ def make_private_directory(path: Path) -> None:
 
     Directories above it that are missing are made as usual: other things may come to lie there.
     """
-    if not path.is_dir():
+    if not is_directory(path):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.mkdir(mode=PRIVATE, exist_ok=True)
 

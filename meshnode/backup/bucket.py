@@ -23,6 +23,7 @@ from urllib.parse import unquote
 from meshnode.backup.storage import FileMissing, StorageFailed, StoredFile
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.texts import read_text
+from meshnode.presence import is_there
 
 SCHEMES: Final = ("s3", "gs", "az")
 _PART_BYTES: Final = 8 << 20
@@ -222,7 +223,7 @@ def _credentials(url: str, environment: Mapping[str, str]) -> dict[str, str]:
     given = {name for name, value in environment.items() if value.lower() not in {"", "false", "0"}}
     if any(given.issuperset(names) for names in callers):
         return {}
-    if scheme == "gs" and (home / _GCLOUD_FILE).exists():
+    if scheme == "gs" and is_there(home / _GCLOUD_FILE):
         return {}
     if scheme == "s3":
         file = Path(environment.get("AWS_SHARED_CREDENTIALS_FILE") or home / ".aws/credentials")

@@ -15,6 +15,7 @@ from typing import Final, ParamSpec, TypeVar
 from meshnode.backup.storage import FileMissing, StorageFailed, StoredFile
 from meshnode.git.disk import durable
 from meshnode.git.disk.threads import finish_once_begun
+from meshnode.presence import paths_in
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -97,7 +98,7 @@ class DirectoryStorage:
                 yield StoredFile(path.relative_to(self._root).as_posix(), path.stat().st_size)
 
     def _delete(self, names: Sequence[str]) -> None:
-        for left in (self._root / UNFINISHED).glob("*"):
+        for left in paths_in(self._root / UNFINISHED):
             if left.stat().st_mtime < time.time() - LEFT_S:
                 left.unlink(missing_ok=True)
         for name in names:

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, InvalidRequest, NewerFormat, OutcomeUnknown
+from meshnode.presence import is_directory, is_there
 
 APPLICATION_ID: Final = 0x4D4E6F64
 """What `file` and we tell a catalog by ("MNod")."""
@@ -47,9 +48,9 @@ def open_connection(path: Path, wait_ms: int, *, is_known_sound: bool = False) -
         CatalogUnavailable: locked for longer than `wait_ms`, no right to write, disk full, or a filesystem on
             which processes cannot share memory.
     """
-    if not path.parent.is_dir():
+    if not is_directory(path.parent):
         raise InvalidRequest("the catalog's directory does not exist", path=str(path.parent))
-    is_new = not path.exists()
+    is_new = not is_there(path)
     with facts(path):
         connection = sqlite3.connect(
             path, timeout=wait_ms / 1_000, isolation_level=None, check_same_thread=False, cached_statements=512

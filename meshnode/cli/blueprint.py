@@ -44,6 +44,7 @@ from meshnode.config import (
 from meshnode.core.applications import Application, Role
 from meshnode.core.cluster import ClusterSettings
 from meshnode.core.nodes import Node, NodeState
+from meshnode.presence import is_there
 
 PARTITION_COUNT: Final = 256
 """Fixed for a cluster's life; 256 spread repositories evenly over a few dozen nodes and cost 5 catalog pages."""
@@ -139,7 +140,7 @@ def make_cluster_files(layout: Layout, blueprint: ClusterBlueprint, existing: Cl
 def make_settings_files(layout: Layout, blueprint: ClusterBlueprint) -> None:
     """Make the nodes' settings files that are not there."""
     for node, text in plan_settings(blueprint).items():
-        if not layout.config_file(node).exists():
+        if not is_there(layout.config_file(node)):
             replace_file(layout.config_file(node), text)
 
 
@@ -241,7 +242,7 @@ def _make_node(layout: Layout, node: NodeBlueprint) -> ClusterNode:
 def _check_keys(layout: Layout, cluster: ClusterFile) -> None:
     for entry in cluster.nodes:
         path = layout.key_file(entry.node)
-        if not path.exists() or load_private_key(path).public_pem not in entry.public_keys:
+        if not is_there(path) or load_private_key(path).public_pem not in entry.public_keys:
             raise CommandError(
                 "the key file of a node is not the one the cluster knows",
                 node=entry.node,

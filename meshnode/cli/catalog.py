@@ -48,6 +48,7 @@ from meshnode.git.disk.read_replica_marks import read_read_replica_marks
 from meshnode.git.disk.settings_note import read_settings_note
 from meshnode.git.replica.description import describe_disk, holds_replicas
 from meshnode.ports import Catalog
+from meshnode.presence import is_directory, is_there
 
 _SETTINGS: Final = "meshnode.toml"
 
@@ -197,9 +198,9 @@ def _read_accounts(
         accounts[account.node] = account
     for node in nodes:
         data = layout.node_directory(node)
-        if node in accounts or not layout.config_file(node).exists():
+        if node in accounts or not is_there(layout.config_file(node)):
             continue
-        if (data / "repositories").is_dir() and node not in given_up:
+        if is_directory(data / "repositories") and node not in given_up:
             accounts[node] = _describe(load_config(layout.config_file(node), os.environ), data)
     missing = [node for node in nodes if node not in accounts and node not in given_up]
     if missing:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from pathlib import Path
 from urllib.parse import urlsplit
 
 from meshnode.auth.certificates import read_certificate
@@ -14,6 +13,7 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import Config, TlsSettings
 from meshnode.config.checks import advertised_host, advertised_http_url
+from meshnode.presence import is_there
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ def inspect_files(files: TlsSettings, section: str, what: str, *, host: str = ""
     """What is wrong with one set of certificate files, or soon will be; nothing where there is no certificate."""
     if not files.cert_file:
         return
-    missing = [file for file in (files.cert_file, files.key_file, files.ca_file) if file and not Path(file).exists()]
+    missing = [file for file in (files.cert_file, files.key_file, files.ca_file) if file and not is_there(file)]
     if missing:
         yield Finding(f"[{section}] names files that are not on this machine: {', '.join(missing)}", is_problem=False)
         return

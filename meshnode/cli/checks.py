@@ -33,6 +33,7 @@ from meshnode.config import CatalogSettings, Config, TlsSettings
 from meshnode.core.cluster import ClusterSettings, decode_settings
 from meshnode.core.keys import CLUSTER, NODES
 from meshnode.core.nodes import Node, decode_node
+from meshnode.presence import is_there
 
 PYTHON_MIN: Final = (3, 11)
 GIT_MIN: Final = (2, 39)
@@ -132,7 +133,7 @@ def check_directory(name: str, directory: Path) -> Check:
 
 def check_key(name: str, path: Path, *, is_made_on_start: bool = False) -> Check:
     """Whether a private key can be read, and by its owner alone."""
-    if is_made_on_start and not path.exists():
+    if is_made_on_start and not is_there(path):
         return Check(name, Status.OK, f"{path}: made when the node starts")
     try:
         key = load_private_key(path)

@@ -47,6 +47,7 @@ from meshnode.cli.process import find_process
 from meshnode.cli.target import Endpoint, Target, data_option, json_option, local_endpoints
 from meshnode.config import Config, ConfigError, load_config
 from meshnode.core.nodes import NodeState
+from meshnode.presence import is_there
 from meshnode.v1 import cluster_pb2
 
 _CALL_MS: Final = 5_000
@@ -108,7 +109,7 @@ def _run_checks(layout: Layout, config_file: Path | None) -> Iterator[Check]:
         yield check_operator_tls("operator tls", shown)
     subjects: list[_Subject] = []
     for entry in cluster.nodes:
-        if cluster.base_port is None and not layout.config_file(entry.node).exists():
+        if cluster.base_port is None and not is_there(layout.config_file(entry.node)):
             continue  # its settings are on its own machine
         check, config = _check_config(entry.node, layout.config_file(entry.node))
         yield check

@@ -41,6 +41,7 @@ from meshnode.config.checks import advertised_http_url
 from meshnode.core.formats import LEVEL_NEWEST
 from meshnode.core.joining import JoinClaim
 from meshnode.engine.ground.system import SystemClock
+from meshnode.presence import is_there
 from meshnode.wire.joining import check_http_url, check_zone
 
 _SECRET_BYTES_MAX: Final = 800
@@ -197,7 +198,7 @@ def _join(options: _JoinOptions, secret: InvitationSecret, servers: list[JoinSer
     config = _config_of(options, joined.node.node, joined.node.zone, joined.node.weight, told=told)
     file = _settings_file(options, config)
     write_belonging(options.data, expected)
-    if not file.exists():
+    if not is_there(file):
         replace_file(file, render_config(config))
     print_exposure(options.data)
     if is_json:

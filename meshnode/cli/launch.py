@@ -45,6 +45,7 @@ from meshnode.core.keys import CLUSTER
 from meshnode.core.nodes import Node
 from meshnode.http.target import RESTING
 from meshnode.ports import Entry
+from meshnode.presence import is_there
 
 READY_MS: Final = 180_000
 """A node is ready in about two seconds; on a machine that is busy with other things it takes much longer."""
@@ -157,7 +158,7 @@ def catalog_settings(layout: Layout, cluster: ClusterFile) -> CatalogSettings:
     environment say it.
     """
     for entry in cluster.nodes:
-        if layout.config_file(entry.node).exists():
+        if is_there(layout.config_file(entry.node)):
             return load_config(layout.config_file(entry.node), os.environ).catalog
     node = NodeSettings(id=cluster.nodes[0].node, data=layout.data)
     text = render_config(Config(node=node, catalog=CatalogSettings(url=cluster.catalog_url)))
@@ -245,7 +246,7 @@ def find_http_url(layout: Layout, entry: ClusterNode) -> str:
     Raises ConfigError: they cannot be used.
     """
     file = layout.config_file(entry.node)
-    return advertised_http_url(load_config(file, os.environ).listen) if file.exists() else entry.http
+    return advertised_http_url(load_config(file, os.environ).listen) if is_there(file) else entry.http
 
 
 @contextmanager

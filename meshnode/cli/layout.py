@@ -34,6 +34,7 @@ from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.config import NodeSettings, TlsSettings
 from meshnode.core.decoding import Fields
 from meshnode.core.formats import LEVEL_FIRST, check_level
+from meshnode.presence import is_there
 
 OPERATOR: Final = "operator"
 """Name of the application whose key lies beside `cluster.json`."""
@@ -120,7 +121,7 @@ class Layout:
     def operator_tls(self) -> TlsSettings | None:
         """What commands show to nodes that ask for a certificate; None where none was put here."""
         certificate = self.data / "operator.crt"
-        if not certificate.exists():
+        if not is_there(certificate):
             return None
         return TlsSettings(
             cert_file=str(certificate), key_file=str(self.data / "operator.key"), ca_file=str(self.data / "ca.crt")

@@ -31,6 +31,7 @@ from meshnode.core.keys import node_key
 from meshnode.core.nodes import decode_node, encode_node
 from meshnode.core.rotation import rotation_key
 from meshnode.ports import Catalog, Compare, Delete, Put
+from meshnode.presence import is_directory, is_there
 
 _PASSES_MAX: Final = 8
 """Reads and writes again after an unknown outcome or a race."""
@@ -41,9 +42,9 @@ def is_lost(layout: Layout, node: NodeId) -> bool:
     directory = layout.node_directory(node)
     repositories = directory / "repositories"
     return not (
-        layout.key_file(node).exists()
-        or (directory / IDENTITY_FILE).exists()
-        or (repositories.is_dir() and any(repositories.iterdir()))
+        is_there(layout.key_file(node))
+        or is_there(directory / IDENTITY_FILE)
+        or (is_directory(repositories) and any(repositories.iterdir()))
     )
 
 

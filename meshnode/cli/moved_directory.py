@@ -16,6 +16,7 @@ from urllib.parse import quote, unquote
 from meshnode.cli.layout import ClusterFile, Layout, replace_file, write_cluster_file
 from meshnode.cli.output import print_note
 from meshnode.config import load_config, render_config
+from meshnode.presence import is_there
 
 _SCHEME = "sqlite://"
 
@@ -31,15 +32,15 @@ def follow_directory(layout: Layout, cluster: ClusterFile) -> ClusterFile:
     Raises:
         ConfigError: a node's settings cannot be read.
     """
-    if not cluster.catalog_url.startswith(_SCHEME) or not layout.sqlite_file.exists():
+    if not cluster.catalog_url.startswith(_SCHEME) or not is_there(layout.sqlite_file):
         return cluster
     named = Path(unquote(cluster.catalog_url.removeprefix(_SCHEME)))
-    if named.name != layout.sqlite_file.name or (named.exists() and named.samefile(layout.sqlite_file)):
+    if named.name != layout.sqlite_file.name or (is_there(named) and named.samefile(layout.sqlite_file)):
         return cluster
     url = sqlite_url(layout)
     for entry in cluster.nodes:
         file = layout.config_file(entry.node)
-        if not file.exists():
+        if not is_there(file):
             continue
         config = load_config(file, {})
         if config.node.data == named.parent / entry.node:

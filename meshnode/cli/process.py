@@ -32,6 +32,7 @@ from meshnode.config import LimitSettings, load_settings
 from meshnode.config.cluster_wide import overlay
 from meshnode.git.disk.settings_note import read_settings_note
 from meshnode.linux import pidfd_open, pidfd_send_signal
+from meshnode.presence import is_there, paths_in
 
 CLOSING_MS: Final = 15_000
 """A node drains for `limits.drain_ms` and then closes; one that takes longer than this for it hangs and is killed."""
@@ -260,7 +261,7 @@ def find_listener(port: int) -> str:
     It may be a node whose data directory was removed while it ran: no other command can name it.
     """
     sockets = {f"socket:[{inode}]" for inode in _listening_inodes(port)}
-    for process in Path("/proc").glob("[0-9]*") if sockets else ():
+    for process in paths_in(Path("/proc"), "[0-9]*") if sockets else ():
         with contextlib.suppress(OSError):
             if any(os.readlink(file) in sockets for file in process.joinpath("fd").iterdir()):  # noqa: PTH115 - no file
                 arguments = process.joinpath("cmdline").read_bytes().replace(b"\0", b" ").decode(errors="replace")
@@ -320,7 +321,7 @@ def _forget(layout: Layout, node: NodeId) -> None:
     and a node without a pid file is seen and stopped by nobody.
     """
     file = layout.pid_file(node)
-    if not file.exists():
+    if not is_there(file):
         return
     with contextlib.suppress(CommandError), layout.lock(wait_ms=0):
         pid = _read_pid(file)

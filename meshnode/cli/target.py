@@ -33,6 +33,7 @@ from meshnode.cli.layout import OPERATOR, ClusterFile, Layout, require_cluster_f
 from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.config import TlsSettings, load_config
 from meshnode.config.checks import is_loopback_host
+from meshnode.presence import is_there
 
 DATA_VARIABLE: Final = "MESHNODE_DATA"
 DATA_DEFAULT: Final = ".mesh"
@@ -201,7 +202,7 @@ def pinned_endpoints(layout: Layout, cluster: ClusterFile, tls: TlsSettings | No
     for entry in cluster.nodes:
         config_file = layout.config_file(entry.node)
         credentials = own
-        if credentials is None and config_file.exists():
+        if credentials is None and is_there(config_file):
             credentials = channel_credentials(load_config(config_file, os.environ).tls)
         endpoints.append(
             Endpoint(

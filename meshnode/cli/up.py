@@ -64,6 +64,7 @@ from meshnode.cli.process import (
     stop_processes,
 )
 from meshnode.cli.target import data_option, default_data
+from meshnode.presence import is_there
 
 _NODES: Final = 3
 _SQLITE: Final = "sqlite"
@@ -176,7 +177,7 @@ def _make_whole(layout: Layout, cluster: ClusterFile, node: str) -> ClusterNode:
     """The entry of a node that is to be started, after what its directory lacks was made."""
     entry = cluster.find(node)
     cluster = replace_lost_nodes(layout, cluster, [entry.node], command="start")
-    if not layout.config_file(entry.node).exists():
+    if not is_there(layout.config_file(entry.node)):
         make_settings_files(layout, _plan(layout, cluster, None, None, None))
     return cluster.find(node)
 
@@ -188,7 +189,7 @@ def _without_removed(layout: Layout, existing: ClusterFile | None) -> ClusterFil
     """
     if existing is None or existing.base_port is None or not existing.nodes:
         return existing
-    if not any(layout.config_file(entry.node).exists() for entry in existing.nodes):
+    if not any(is_there(layout.config_file(entry.node)) for entry in existing.nodes):
         return existing  # making it was interrupted before there was anything to remove
     removed = set(read_removed(layout, existing))
     if not removed or len(removed) == len(existing.nodes):
@@ -292,7 +293,7 @@ def _program() -> str:
     if shutil.which("meshnode"):
         return "meshnode"
     beside = Path(sys.executable).with_name("meshnode")
-    return os.path.relpath(beside) if beside.exists() else f"{sys.executable} -m meshnode"
+    return os.path.relpath(beside) if is_there(beside) else f"{sys.executable} -m meshnode"
 
 
 def _print_cluster(layout: Layout, cluster: ClusterFile) -> None:

@@ -17,6 +17,7 @@ from meshnode.git.disk.files import read_file
 from meshnode.git.replica.deflating import deflate
 from meshnode.git.replica.pack_format import HASHES, checksum_of
 from meshnode.ports import ObjectKind
+from meshnode.presence import is_there
 
 _LEVEL: Final = 1
 """Compression of loose objects; whoever packs them deflates anew anyway."""
@@ -31,7 +32,7 @@ def id_of(object_format: str, kind: ObjectKind, data: bytes) -> ObjectId:
 def write_loose(objects: Path, oid: ObjectId, kind: ObjectKind, data: bytes) -> None:
     """Write an object held in memory, unless it is there."""
     path = _path(objects, oid)
-    if not path.exists():
+    if not is_there(path):
         _put(path, deflate(_header(kind, len(data)) + data))
 
 

@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.presence import is_directory
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +151,7 @@ def make_directory(path: Place) -> None:
 
     Other users of the machine can look into none of them, whatever the umask.
     """
-    if not os.path.isdir(path):
+    if not is_directory(path):
         make_directory(os.path.dirname(path) or os.curdir)
         add_directory(path)
 
@@ -161,7 +162,7 @@ def add_directory(path: Place) -> None:
         try:
             os.mkdir(path, 0o700)
         except FileExistsError:
-            if not os.path.isdir(path):
+            if not is_directory(path):
                 raise
 
 

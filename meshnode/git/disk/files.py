@@ -22,6 +22,7 @@ from meshnode.base.errors import FILE_FAILED, NO_SPACE, Corrupt, MeshError, Over
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.threads import in_thread
+from meshnode.presence import is_directory, is_link, is_there
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -81,7 +82,7 @@ sync_directory = sync_file
 
 def add_synced_directory(path: Place) -> None:
     """Make a directory in one that is there, durably; nothing happens where it is there itself."""
-    if not os.path.exists(path):
+    if not is_there(path):
         durable.make_directory(path)
         sync_directory(os.path.dirname(path))
 
@@ -148,19 +149,10 @@ def write_durable(path: Path, data: bytes) -> None:
 
 def remove_tree(path: Path) -> None:
     """Remove a directory or file with all below it; nothing happens where it does not exist."""
-    if path.is_dir() and not path.is_symlink():
+    if is_directory(path) and not is_link(path):
         durable.remove_tree(path)
     else:
         durable.unlink(path, is_missing_fine=True)
-
-
-def is_there(path: Place) -> bool:
-    """As `Path.exists`: where the system will not say, that is an error and no "no"."""
-    try:
-        os.stat(path)
-    except (FileNotFoundError, NotADirectoryError):
-        return False
-    return True
 
 
 def not_gone(paths: Iterable[str]) -> set[str]:

@@ -44,6 +44,7 @@ from meshnode.git.disk import durable
 from meshnode.git.disk.borrowers import Borrowers
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import read_file, sync_directory, write_durable, write_new
+from meshnode.presence import is_directory, is_there
 
 PATHS_KEPT: Final = 10_000
 """Paths of replicas' directories that are remembered: every question to a replica asks for its path several times."""
@@ -150,7 +151,7 @@ class Layout:
         """Where a directory goes by one rename. Whoever empties the trash meanwhile takes away what is in it, so there is
         no directory to be made for it first.
         """
-        return next(place for number in count() if not (place := self.trash / f"{path.name}.{number}").exists())
+        return next(place for number in count() if not is_there(place := self.trash / f"{path.name}.{number}"))
 
     def is_replica(self, key: ReplicaKey) -> bool:
         """Whether the directory is a replica's, complete enough to say what it is.
@@ -241,7 +242,7 @@ def write_skeleton(path: Place, object_format: str, alternate: str = "") -> list
 
 def mend_skeleton(path: Path, object_format: str) -> list[str]:
     """Make again what is missing of a replica's directories, and its configuration, durably; the names."""
-    missing = [name for name in (*_INNERMOST, "mesh/journal") if not (path / name).is_dir()]
+    missing = [name for name in (*_INNERMOST, "mesh/journal") if not is_directory(path / name)]
     for name in missing:
         durable.make_directory(path / name)
         sync_directory((path / name).parent)

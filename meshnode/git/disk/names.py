@@ -39,5 +39,5 @@ def _entries(directory: str) -> _Entries:
     try:
         with os.scandir(directory) as entries:
             return {entry.name: entry for entry in entries}
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except (FileNotFoundError, NotADirectoryError):
         return {}

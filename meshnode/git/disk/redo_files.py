@@ -17,6 +17,7 @@ from meshnode.base.errors import Corrupt
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import add_synced_directory, not_gone, read_file, sync_directory, sync_file, write_new
 from meshnode.git.disk.redo_entries import Files, FileState
+from meshnode.presence import is_directory, is_file, is_link, is_there, paths_in
 
 STATE: Final = "mesh/state.json"
 """Entries that have this file make their replica."""
@@ -83,10 +84,10 @@ def redo_files(top: Path, files: Files) -> None:
 def _redo_files(top: Path, files: Files) -> None:
     if STATE in files:
         add_synced_directory(top.parent)
-    elif not top.is_dir():
+    elif not is_directory(top):
         raise Corrupt("the replica's directory is gone")
     for one in files.values():
-        if one.offset and (not (top / one.name).exists() or (top / one.name).stat().st_size < one.offset):
+        if one.offset and (not is_there(top / one.name) or (top / one.name).stat().st_size < one.offset):
             raise Corrupt("the replica is older than what the log goes on from")
     wrong = [one for one in files.values() if not _is_so(top / one.name, one)]
     for one in sorted(wrong, key=lambda one: one.name == STATE):
@@ -94,16 +95,24 @@ def _redo_files(top: Path, files: Files) -> None:
             durable.make_directory(top / "mesh")
             durable.make_directory((top / one.name).parent)
             durable.unlink(top / _TEMPORARY, is_missing_fine=True)  # that of a pack cannot be written to
-        for folder, _, _ in () if one.name.endswith("/") else os.walk(top / one.name, topdown=False):
-            durable.remove_directory(Path(folder))  # left empty by references that were deleted
+        if not one.name.endswith("/") and is_directory(top / one.name):
+            _remove_empty(top / one.name)
         write_files(top, {one.name: one}, {})
+
+
+def _remove_empty(directory: Path) -> None:
+    """Remove a directory that references which were deleted have left empty, and such ones in it."""
+    for path in paths_in(directory):
+        if is_directory(path) and not is_link(path):
+            _remove_empty(path)
+    durable.remove_directory(directory)
 
 
 def _is_so(path: Path, wanted: FileState) -> bool:
     if wanted.name.endswith("/"):
-        return path.is_dir()
-    if wanted.data is None or not path.is_file():
-        return wanted.data is None and not path.exists()
+        return is_directory(path)
+    if wanted.data is None or not is_file(path):
+        return wanted.data is None and not is_there(path)
     with path.open("rb") as file:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # memory keeps what the disk has failed to take
         file.seek(wanted.offset)

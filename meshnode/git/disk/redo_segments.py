@@ -24,6 +24,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import sync_directory
 from meshnode.git.disk.redo_entries import Entry, FileState, format_entry, parse_entries
+from meshnode.presence import paths_in
 
 _NAME: Final = re.compile(r"\d{12}-[0-9a-f]{32}")
 SPARE: Final = "spare"
@@ -235,4 +236,4 @@ def read_entries(directory: Path) -> Iterator[Entry]:
 
 
 def _files_in(directory: Path) -> list[Path]:
-    return sorted(path for path in directory.glob("*") if _NAME.fullmatch(path.name))
+    return [path for path in paths_in(directory) if _NAME.fullmatch(path.name)]

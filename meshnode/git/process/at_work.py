@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.git.process.orphans import has_open
+from meshnode.presence import paths_in
 
 _PROC: Final = Path("/proc")
 _LOCK_ENDS: Final = (".lock", ".new", "gc.pid")
@@ -33,7 +34,7 @@ def git_at_work(git_dir: Path, node_lock: Path) -> int:
         ours = node_lock.stat()
     except FileNotFoundError:
         ours = None
-    for process in _PROC.glob("[0-9]*"):
+    for process in paths_in(_PROC, "[0-9]*"):
         if int(process.name) == os.getpid():
             continue
         try:

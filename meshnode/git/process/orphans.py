@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import MeshError
+from meshnode.presence import paths_in
 
 log = logging.getLogger("meshnode.git")
 
@@ -53,7 +54,7 @@ def end_orphans(lock: int) -> int:
 
 
 def _git_processes() -> Iterator[int]:
-    for directory in _PROC.glob("[0-9]*"):
+    for directory in paths_in(_PROC, "[0-9]*"):
         with contextlib.suppress(OSError):
             if (directory / "comm").read_bytes().startswith(b"git"):
                 yield int(directory.name)

@@ -23,9 +23,11 @@ from typing import BinaryIO, Final
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.paths import TreePath, directories_above
 from meshnode.core.round import ReplicaKey
+from meshnode.git.disk.files import disk_errors
 from meshnode.git.process.queries import Queries
 from meshnode.linux import memfd_create
 from meshnode.ports import Attribute, EntryKind, TreeEntry
+from meshnode.presence import is_there
 
 DEADLINE_MS: Final = 30_000
 _FILE: Final = b".gitattributes"
@@ -74,7 +76,8 @@ async def read_attributes(
 
 def _has_own_attributes(queries: Queries, key: ReplicaKey) -> bool:
     """Whether an operator has given the replica attributes that no tree says."""
-    return os.path.exists(f"{queries.path(key)}/info/attributes")  # noqa: PTH110 - a third of what a path's method takes
+    with disk_errors():
+        return is_there(f"{queries.path(key)}/info/attributes")
 
 
 def _files_above(paths: Sequence[TreePath]) -> list[TreePath]:

@@ -16,6 +16,7 @@ from typing import BinaryIO, Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.git.disk.files import on_disk
+from meshnode.presence import is_there
 
 CHUNK_BYTES: Final = 1 << 20
 
@@ -37,7 +38,7 @@ def open_lone_pack(repository: Path) -> BinaryIO | None:
 
 def _find_packs(objects: Path) -> list[str] | None:
     """Names of the packs; None where there are objects elsewhere."""
-    if (objects / "info" / "alternates").exists():
+    if is_there(objects / "info" / "alternates"):
         return None
     if any(len(name) == 2 and os.listdir(objects / name) for name in os.listdir(objects)):  # noqa: PTH208 - names do
         return None

@@ -17,6 +17,7 @@ from meshnode.git.disk.files import read_file
 from meshnode.git.disk.names import find_names
 from meshnode.git.replica.journal import read_journal
 from meshnode.git.replica.replica_files import FILLING
+from meshnode.presence import is_directory, is_there
 
 _FILES: Final = ("HEAD", "config")
 _DIRECTORIES: Final = ("refs", "objects", "objects/pack", "mesh/journal")
@@ -29,10 +30,10 @@ def absent_files(git_dir: Path) -> list[str]:
     The caller holds the replica's lock: a pack that comes or goes is half there otherwise. Raises Corrupt: the journal cannot
     be read.
     """
-    if (git_dir / "mesh" / FILLING).exists():
+    if is_there(git_dir / "mesh" / FILLING):
         return []
     missing = [name for name in _FILES if read_file(git_dir / name) is None]
-    missing += [name for name in _DIRECTORIES if not (git_dir / name).is_dir()]
+    missing += [name for name in _DIRECTORIES if not is_directory(git_dir / name)]
     lone = [str(path.relative_to(git_dir)) for path in lone_packs(git_dir)]
     return [f"{name} is missing" for name in missing] + [
         f"{name} has no {_OTHER[name[name.rindex('.') :]]} file" for name in lone

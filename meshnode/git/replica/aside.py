@@ -23,6 +23,7 @@ from meshnode.git.replica.creation import install
 from meshnode.git.replica.description import describe_replica
 from meshnode.git.replica.removal import empty_trash
 from meshnode.ports import AsideCopy
+from meshnode.presence import is_directory, is_there, paths_in
 
 _REASON: Final = "set-aside"
 """Why a copy was set aside, below its own directory of ours."""
@@ -37,7 +38,7 @@ def move_aside(layout: Layout, key: ReplicaKey, reason: str) -> Path:
     The caller holds the partition's lock. Raises RepositoryNotFound.
     """
     source = layout.repository(key)
-    if not source.exists():
+    if not is_there(source):
         raise RepositoryNotFound("no replica to set aside", repository=key.repository)
     target = _free_place(layout, key)
     durable.make_directory(source / "mesh")
@@ -71,7 +72,7 @@ def tidy_directories(layout: Layout) -> None:
     empty_trash(layout)
     for copy in sorted(layout.damaged.iterdir(), key=_set_aside_ns, reverse=True):
         key = _key_of_copy(copy)
-        if key is not None and not layout.repository(key).exists() and layout.has_dependents(key):
+        if key is not None and not is_there(layout.repository(key)) and layout.has_dependents(key):
             install(_make_stand_in(layout, key, copy, copy), layout.repository(key))
 
 
@@ -93,7 +94,7 @@ def _key_of_copy(copy: Path) -> ReplicaKey | None:
 
 def list_aside(layout: Layout, key: ReplicaKey) -> list[AsideCopy]:
     """The copies of a replica that were set aside and can say where they stand, the newest first."""
-    places = sorted(layout.damaged.glob(f"{key.home}-{key.repository}-*"), key=_set_aside_ns, reverse=True)
+    places = sorted(paths_in(layout.damaged, f"{key.home}-{key.repository}-*"), key=_set_aside_ns, reverse=True)
     found = []
     for place in places:
         try:
@@ -112,9 +113,9 @@ def put_back(layout: Layout, key: ReplicaKey, copy: AsideCopy) -> None:
     Raises RepositoryNotFound: the copy is gone.
     """
     source, target = Path(copy.place), layout.repository(key)
-    if not source.is_dir():
+    if not is_directory(source):
         raise RepositoryNotFound("the copy that was set aside is gone", repository=key.repository)
-    if target.exists():
+    if is_there(target):
         _take_packs(target / "objects" / "pack", source / "objects" / "pack")
         durable.rename(target, layout.place_in_trash(target))
     durable.unlink(source / "mesh" / _REASON, is_missing_fine=True)
@@ -147,9 +148,9 @@ def _lead_from_its_place(layout: Layout, key: ReplicaKey, copy: Path) -> None:
 
 def _take_packs(source: Path, target: Path) -> None:
     """Move whole packs over, each with its index last."""
-    for index in sorted(source.glob("pack-*.idx")):
+    for index in paths_in(source, "pack-*.idx"):
         pack = index.with_suffix(".pack")
-        if pack.exists():
+        if is_there(pack):
             durable.rename(pack, target / pack.name)
             durable.rename(index, target / index.name)
     sync_directory(target)
@@ -164,6 +165,6 @@ def _has_readers(layout: Layout, key: ReplicaKey, copy: Path) -> bool:
 def _free_place(layout: Layout, key: ReplicaKey) -> Path:
     for number in range(1, _ASIDE_MAX):
         target = layout.damaged / f"{key.home}-{key.repository}-{number}"
-        if not target.exists():
+        if not is_there(target):
             return target
     raise MeshError("too many damaged copies of one replica", repository=key.repository)

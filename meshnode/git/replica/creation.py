@@ -25,6 +25,7 @@ from meshnode.git.disk.files import (
 from meshnode.git.disk.layout import Layout, write_skeleton
 from meshnode.git.replica.state import encode_state
 from meshnode.ports import ReplicaState
+from meshnode.presence import is_taken, is_there
 
 Fill = Callable[[str], Sequence[str]]
 """Puts files into a replica's `mesh` directory or its journal; those whose bytes are not durable yet."""
@@ -36,12 +37,12 @@ def create_replica(layout: Layout, state: ReplicaState, fill: Fill) -> None:
     `fill` is called before anyone can see the replica. The caller holds the replica's lock.
     """
     target = layout.repository(state.key)
-    if target.exists():
+    if is_there(target):
         sync_new(_fill_mesh(target, fill), [target / "mesh" / "journal", target / "mesh", target])
         write_durable(target / "mesh" / "state.json", encode_state(state))
         return
     staging = f"{layout.incoming}/{state.key.repository}.new"
-    if os.path.lexists(staging):
+    if is_taken(staging):
         remove_tree(Path(staging))
     try:
         alternate = _alternate(layout, state)
@@ -76,4 +77,4 @@ def _alternate(layout: Layout, state: ReplicaState) -> str:
     if state.fork_parent is None:
         return ""
     parent = layout.repository(ReplicaKey(state.key.home, parse_repository_id(state.fork_parent)))
-    return layout.alternate_lines(state.key, parent) if parent.exists() else ""
+    return layout.alternate_lines(state.key, parent) if is_there(parent) else ""

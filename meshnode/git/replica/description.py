@@ -33,6 +33,7 @@ from meshnode.git.replica.replica_files import FILLING
 from meshnode.git.replica.state import decode_state, state_after
 from meshnode.git.replica.tombstones import read_tombstones
 from meshnode.ports import ReplicaState
+from meshnode.presence import is_there
 
 _KEPT: Final = RECENT_ROUNDS_MAX
 """The history is only read; how many rounds it keeps is the node's business."""
@@ -40,7 +41,7 @@ _KEPT: Final = RECENT_ROUNDS_MAX
 
 def holds_replicas(data: Path) -> bool:
     """Whether a node has ever stored a repository below `data`."""
-    return next(Layout(data).repositories.glob("*/*/mesh/state.json"), None) is not None
+    return next(Layout(data).walk_keys(), None) is not None
 
 
 def describe_disk(data: Path) -> tuple[list[ReplicaAccount], list[str]]:
@@ -96,7 +97,7 @@ def describe_replica(repository: Path, key: ReplicaKey) -> ReplicaAccount:
     history = History(mesh / "history", _KEPT)
     try:
         last = history.last()
-        if (mesh / FILLING).exists():
+        if is_there(mesh / FILLING):
             state = replace(state, generation=Generation(0), round_id=None, refs_digest=EMPTY_DIGEST)
         elif last is not None and last.generation > state.generation:
             state = state_after(state, last)

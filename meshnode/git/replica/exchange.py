@@ -16,6 +16,7 @@ from typing import Final
 
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import read_file, remove_tree, sync_directory, write_durable
+from meshnode.presence import is_there
 
 UPKEEP: Final = "upkeep"
 """Directory in which packs are combined, below a replica's `mesh` directory."""
@@ -38,7 +39,7 @@ def exchange(place: Path, made: str, old: Sequence[str]) -> None:
 def end_exchanges(git_dir: Path, running: Collection[Path] = ()) -> None:
     """Bring what was begun to its end, or back, but for what is `running`. The caller holds the replica's lock."""
     upkeep = git_dir / "mesh" / UPKEEP
-    if upkeep.exists():
+    if is_there(upkeep):
         for place in sorted(upkeep.iterdir()):
             if place not in running:
                 end_exchange(place)
@@ -51,7 +52,7 @@ def end_exchange(place: Path) -> None:
     if replaces is not None:
         made, *old = replaces.decode("ascii", "replace").split("\n")
         for suffix in (".pack", ".bitmap", ".idx"):
-            if (place / f"{made}{suffix}").exists():
+            if is_there(place / f"{made}{suffix}"):
                 durable.rename(place / f"{made}{suffix}", packs / f"{made}{suffix}")
         sync_directory(packs)
         there = set(os.listdir(packs))  # writes wait meanwhile: no system call for a file that never was

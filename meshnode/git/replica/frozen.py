@@ -23,6 +23,7 @@ from meshnode.git.disk.files import on_disk, remove_tree, write_new
 from meshnode.git.disk.layout import alternates_of, write_skeleton
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import ReplicaState
+from meshnode.presence import is_directory
 
 SHARED: Final = "shared"
 SHARED_MAX: Final = 64
@@ -74,7 +75,7 @@ def shared_objects(git_dir: Path) -> dict[str, Path]:
     waiting = [git_dir]
     while waiting and len(found) < SHARED_MAX:
         for objects in alternates_of(waiting.pop()):
-            if objects.parent.name not in found and objects.is_dir():
+            if objects.parent.name not in found and is_directory(objects):
                 found[objects.parent.name] = objects
                 waiting.append(objects.parent)
     return found

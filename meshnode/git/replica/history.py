@@ -23,6 +23,7 @@ from meshnode.base.ids import BEGINNING, Generation
 from meshnode.core.round import Round, decode_request_keys, decode_round, encode_round
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import read_file, sync_directory, write_durable
+from meshnode.presence import is_there
 
 KEPT_BYTES_MAX: Final = 64 << 20
 """Rounds beyond this many bytes are forgotten too, the newest excepted: ten thousand edits take about 1 MB."""
@@ -43,7 +44,7 @@ class History:
 
     def append(self, round_: Round, encoded: bytes = b"") -> None:
         """Add an applied round, durably; `encoded` is its JSON, where that is at hand."""
-        is_new = not self._path.exists()
+        is_new = not is_there(self._path)
         descriptor = durable.create(self._path, os.O_RDWR)
         try:
             end, _ = _tail(descriptor)
@@ -84,7 +85,7 @@ class History:
         """Hold these rounds and no others, durably: what was here before does not lead to what comes next."""
         if rounds:
             write_durable(self._path, b"".join(map(format_line, rounds)))
-        elif self._path.exists():
+        elif is_there(self._path):
             durable.unlink(self._path)
             sync_directory(self._path.parent)
 

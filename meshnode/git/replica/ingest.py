@@ -45,6 +45,7 @@ from meshnode.git.replica.pack_limits import PackGate, memory_refusal
 from meshnode.git.replica.packs import open_pack
 from meshnode.git.replica.quarantine import Quarantine
 from meshnode.ports import GIT_REFUSED_PACK, PackFix, RefsSnapshot, Sender
+from meshnode.presence import paths_in
 
 PACK_DEADLINE_MS: Final = 3_600_000
 """The longest push that the configuration allows by default; its own deadline cancels earlier."""
@@ -309,7 +310,7 @@ class GitIngest:
 
         Git may be done with the pack by now, or have ended, and the file be gone.
         """
-        for path in self._quarantine.packs.glob("tmp_pack_*"):
+        for path in paths_in(self._quarantine.packs, "tmp_pack_*"):
             with suppress(FileNotFoundError), path.open("rb") as file:
                 durable.begin_sync(file.fileno(), path, self._bytes_syncing, end - self._bytes_syncing)
         self._bytes_syncing = end

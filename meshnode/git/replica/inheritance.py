@@ -37,13 +37,14 @@ from meshnode.core.refs import RefEdit, refs_after
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
-from meshnode.git.disk.files import is_there, on_disk, read_file, sync_directory, sync_new, write_new
+from meshnode.git.disk.files import on_disk, read_file, sync_directory, sync_new, write_new
 from meshnode.git.replica.journal import LOOSE, PACKED
 from meshnode.git.replica.refs import format_packed, format_value, list_loose, pack_loose, remove_loose, sync_loose
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.state import check_preparable
 from meshnode.git.replica.transaction import peel
 from meshnode.ports import RefsSnapshot
+from meshnode.presence import is_there
 
 COPIED_MAX: Final = 200
 """References up to which a fork gets a file of its own: one short file is less to sync than a shared one and loose ones."""

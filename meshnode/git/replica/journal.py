@@ -22,8 +22,9 @@ from meshnode.base.structs import struct
 from meshnode.core.round import Round, decode_round, encode_round
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
-from meshnode.git.disk.files import is_there, read_file, sync_directory, sync_new, write_new
+from meshnode.git.disk.files import read_file, sync_directory, sync_new, write_new
 from meshnode.ports import WholePack
+from meshnode.presence import is_there, paths_in
 
 NO_PACK: Final = "-"
 PACKED: Final = ".packed"
@@ -102,7 +103,7 @@ def take_pack(quarantine: Path | None, directory: Path, round_: Round) -> str:
     if found is not None:
         durable.rename(found[0], pack)
         durable.rename(found[1], index)
-    if not pack.exists() or not index.exists():
+    if not is_there(pack) or not is_there(index):
         raise Corrupt("quarantine holds no complete pack", round=round_.round_id, repository=round_.repository)
     return pack_id_of(index, round_.object_format)
 
@@ -140,9 +141,9 @@ def move_pack(source: Place, pack_directory: Path, pack_id: str) -> None:
 
 def find_complete_pack(quarantine: Path) -> tuple[Path, Path] | None:
     """The pack and index in a quarantine, None where they are not both there."""
-    for index in sorted((quarantine / "objects" / "pack").glob("pack-*.idx")):
+    for index in paths_in(quarantine / "objects" / "pack", "pack-*.idx"):
         pack = index.with_suffix(".pack")
-        if pack.exists():
+        if is_there(pack):
             return pack, index
     return None
 
@@ -188,9 +189,7 @@ def _checked_pack_id(raw: bytes) -> str:
 
 def _files(directory: Path) -> Iterator[tuple[RoundId, str]]:
     """Files named after a round, with what follows the id."""
-    if not directory.is_dir():
-        return
-    for path in sorted(directory.iterdir()):
+    for path in paths_in(directory):
         stem, dot, rest = path.name.partition(".")
         try:
             yield parse_round_id(stem), dot + rest

@@ -20,6 +20,7 @@ from typing import Final
 from meshnode.git.disk import durable
 from meshnode.git.disk.names import find_names
 from meshnode.git.process.at_work import git_at_work
+from meshnode.presence import is_directory
 
 log = logging.getLogger("meshnode.git")
 
@@ -62,7 +63,7 @@ def remove_left_locks(
         log.warning("locks_in_use", extra={"repository": git_dir.name, "locks": names, "pid": pid})
         return []
     for path in left:
-        if path.is_dir():  # nobody's lock, and in the way of one
+        if is_directory(path):  # nobody's lock, and in the way of one
             durable.remove_directory(path)
         else:
             durable.unlink(path, is_missing_fine=True)

@@ -21,6 +21,7 @@ from meshnode.git.replica.absent import lone_packs
 from meshnode.git.replica.exchange import end_exchanges
 from meshnode.git.replica.left_locks import CHANGES, HOUSEKEEPING, remove_left_locks
 from meshnode.git.replica.replica_files import FILLING, ReplicaFiles
+from meshnode.presence import is_there
 
 _UPKEEP: Final = (
     "objects/pack/tmp_*",
@@ -43,7 +44,7 @@ _TEMPORARY: Final = (
 def remove_replica(layout: Layout, key: ReplicaKey) -> None:
     """Remove a replica's directory, durably; nothing happens where there is none."""
     path = layout.repository(key)
-    if path.exists():
+    if is_there(path):
         lenders = lenders_of(path)
         durable.rename(path, layout.place_in_trash(path))
         sync_directory(path.parent)
@@ -103,13 +104,13 @@ def tidy_after_crash(layout: Layout, key: ReplicaKey) -> None:
     A sync that was interrupted may have moved in half a pack. Raises Corrupt.
     """
     git_dir = layout.repository(key)
-    if not git_dir.exists():
+    if not is_there(git_dir):
         return
     remove_left_locks(git_dir, layout.node_lock, (*CHANGES, *HOUSEKEEPING), left_after_s=0)
     for path in find_names(git_dir, _TEMPORARY):
         remove_tree(path)
     end_exchanges(git_dir)
-    if (git_dir / "mesh" / FILLING).exists():
+    if is_there(git_dir / "mesh" / FILLING):
         for path in lone_packs(git_dir):
             durable.unlink(path)
 

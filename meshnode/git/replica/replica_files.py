@@ -46,6 +46,7 @@ from meshnode.git.replica.stored_objects import StoredObjects
 from meshnode.git.replica.stores import Step
 from meshnode.git.replica.transaction import read_disk
 from meshnode.ports import RefsSnapshot, ReplicaState, WholePack
+from meshnode.presence import is_there
 
 log = logging.getLogger("meshnode.git")
 
@@ -362,7 +363,7 @@ class ReplicaFiles:
             return None
         state = decode_state(data, key)
         last = self.history(key).last()
-        if (self.layout.mesh(key) / FILLING).exists():
+        if is_there(self.layout.mesh(key) / FILLING):
             state = replace(state, generation=Generation(0), round_id=None, refs_digest=EMPTY_DIGEST)
         elif last is not None and last.generation > state.generation:
             if last.key != key:

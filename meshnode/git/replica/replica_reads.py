@@ -30,6 +30,7 @@ from meshnode.git.replica.frozen import frozen, shared_objects
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import Inspection, RefsSnapshot, ReplicaState, StoredPack
+from meshnode.presence import is_directory, paths_in
 from meshnode.telemetry.access import notes_here
 
 log = logging.getLogger("meshnode.git")
@@ -163,7 +164,7 @@ class GitReplicaReader:
             return ()
         async with self._replicas.lock(key):  # a pack that came or went just now was half there
             await self._replicas.write_out(key)
-            return await on_disk(absent_files, git_dir) if git_dir.is_dir() else ()
+            return await on_disk(absent_files, git_dir) if await on_disk(is_directory, git_dir) else ()
 
     async def _check_objects(self, place: Path) -> list[str]:
         """What references lead to and is not there; then every byte of the replica's own packs and loose objects.
@@ -174,7 +175,7 @@ class GitReplicaReader:
         lines = await self._fsck(place, ["--connectivity-only"], _ONLY_DAMAGE)
         if lines:
             return lines
-        names = await on_disk(lambda: sorted(str(path) for path in (place / "objects" / "pack").glob("pack-*.idx")))
+        names = await on_disk(lambda: [str(path) for path in paths_in(place / "objects" / "pack", "pack-*.idx")])
         for start in range(0, len(names), _PACKS_PER_PROCESS):
             completed = await self._replicas.commands.run(
                 ["verify-pack", *names[start : start + _PACKS_PER_PROCESS]],
@@ -186,7 +187,7 @@ class GitReplicaReader:
             said = (completed.stdout + b"\n" + completed.stderr).decode(errors="replace").split("\n")
             if completed.returncode != 0:
                 lines += [line for line in said if line.strip()] or ["error: git verify-pack failed"]
-        if await on_disk(lambda: any((place / "objects").glob("??/*"))):
+        if await on_disk(lambda: any(map(paths_in, paths_in(place / "objects", "??")))):
             lines += await self._fsck(place, ["--no-full"], _ONLY_DAMAGE)
         return lines
 

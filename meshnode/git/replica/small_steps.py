@@ -10,7 +10,6 @@ references that git moves (to what the pack does not bring, unless it is a packe
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection, Generator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -36,6 +35,7 @@ from meshnode.git.replica.refs import format_value
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.replica.state import encode_state, state_at_creation
 from meshnode.git.replica.stored_objects import are_commits
+from meshnode.presence import is_taken
 
 PACK_BYTES_MAX: Final = 1 << 20
 """Largest pack that goes through the log, where it is written twice more."""
@@ -99,7 +99,7 @@ class SmallSteps:
 
     def _prepare(self, round_: Round, files: list[FileState], *, is_first: bool) -> Generator[None, None, bool]:
         if is_first:
-            if os.path.lexists(self._layout.repository(round_.key)):
+            if is_taken(self._layout.repository(round_.key)):
                 return False
             skeleton = [FileState(*file) for file in skeleton_files(round_.object_format).items()]
             files = [*_NEW, *skeleton, *files, FileState(STATE, encode_state(state_at_creation(round_)))]

@@ -65,6 +65,7 @@ from meshnode.git.replica.tombstones import remove_tombstones, write_tombstone
 from meshnode.git.replica.transaction import peel, write_edits
 from meshnode.git.replica.upkeep import GitUpkeep
 from meshnode.ports import AsideCopy, LastRun, Objects, ReplicaState
+from meshnode.presence import is_there
 
 T = TypeVar("T")
 
@@ -204,7 +205,7 @@ class GitReplicaStore:
         return kept
 
     def _kept(self, keys: Sequence[ReplicaKey]) -> list[ReplicaKey]:
-        return [key for key in keys if self._replicas.is_replica(key) or self._layout.repository(key).exists()]
+        return [key for key in keys if self._replicas.is_replica(key) or is_there(self._layout.repository(key))]
 
     async def purge(self, key: ReplicaKey) -> None:
         """Remove what no journal record names, and a deleted replica that no fork needs any more.

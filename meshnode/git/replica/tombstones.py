@@ -18,12 +18,13 @@ from meshnode.git.disk.files import read_file, sync_directory, write_durable
 from meshnode.git.disk.layout import Layout
 from meshnode.git.replica.state import decode_state, encode_state
 from meshnode.ports import ReplicaState
+from meshnode.presence import is_directory, is_there, paths_in
 
 
 def write_tombstone(layout: Layout, state: ReplicaState) -> None:
     """Keep `state`, which is that after the delete, durably. Repeatable."""
     directory = layout.data / "deleted"
-    if not directory.exists():
+    if not is_there(directory):
         durable.make_directory(directory)
         sync_directory(layout.data)
     path = directory / _name_of(state.key)
@@ -34,7 +35,7 @@ def write_tombstone(layout: Layout, state: ReplicaState) -> None:
 def remove_tombstones(layout: Layout, keys: Iterable[ReplicaKey]) -> None:
     """Remove those that are there, durably."""
     directory = layout.data / "deleted"
-    if directory.is_dir():
+    if is_directory(directory):
         for key in keys:
             durable.unlink(directory / _name_of(key), is_missing_fine=True)
         sync_directory(directory)
@@ -43,11 +44,9 @@ def remove_tombstones(layout: Layout, keys: Iterable[ReplicaKey]) -> None:
 def read_tombstones(layout: Layout) -> list[ReplicaState]:
     """Every tombstone of a node. Raises Corrupt where one cannot be read."""
     directory = layout.data / "deleted"
-    if not directory.is_dir():
-        return []
     return [
         decode_state(data, _key_of(path.stem))
-        for path in sorted(directory.glob("*.json"))
+        for path in paths_in(directory, "*.json")
         if (data := read_file(path)) is not None
     ]
 

@@ -28,6 +28,7 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import failure_of
 from meshnode.git.process.running import GitProcess
 from meshnode.ports import GitService, PushProtocol, TransportReply, TransportRequest
+from meshnode.presence import is_directory
 from meshnode.sidecar.foreign.repositories import ForeignRepositories
 from meshnode.sidecar.foreign.view import View
 
@@ -199,7 +200,7 @@ def sync_names(git_dir: Path, names: Collection[RefName]) -> None:
         directories.update("/".join(parts[:end]) for end in range(1, len(parts) + 1))
     for directory in sorted(directories):
         path = git_dir / directory
-        if path.is_dir():
+        if is_directory(path):
             sync_directory(path)
 
 

@@ -9,6 +9,7 @@ names, so that it can go on after any of them.
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path, PurePosixPath
@@ -18,6 +19,7 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.repository_names import PARTS_MAX
 from meshnode.base.texts import read_text
+from meshnode.presence import is_directory, is_taken
 
 GIT: Final = ".git"
 LIST_BYTES_MAX: Final = 256 << 20
@@ -40,7 +42,7 @@ class Places(Protocol):
     """Where repositories lie. Every method reads the disk."""
 
     def find(self, name: str) -> Place | None:
-        """The repository of that name, None where there is none."""
+        """The repository of that name, None where there is none. Raises OSError."""
         ...
 
     def walk(self, *, prefix: str = "", after: str = "", on_unreadable: OnUnreadable = ...) -> Iterator[Place]:
@@ -91,7 +93,13 @@ class FolderPlaces:
         for entry in entries:
             path = folder / entry
             name = above + entry
-            if is_repository(path):
+            try:
+                is_one = is_repository(path)
+            except OSError as error:
+                if not entry.startswith("."):
+                    search.on_unreadable(path, error.strerror or "it cannot be read")
+                continue
+            if is_one:
                 found.append((name.removesuffix(GIT), path, True))
             elif not entry.startswith(".") and above.count("/") < PARTS_MAX:  # .snapshot, .trash
                 found.append((f"{name}/", path, False))
@@ -127,7 +135,11 @@ class ListedPlaces:
         for name, folder in sorted(self._folders().items(), key=lambda item: item[0].encode()):
             if name <= after or not name.startswith(prefix):
                 continue
-            path = self._path_of(folder)
+            try:
+                path = self._path_of(folder)
+            except OSError as error:
+                on_unreadable(self._root / folder, error.strerror or "it cannot be read")
+                continue
             if path is None:
                 on_unreadable(self._root / folder, f"the list names it {name}, and no repository is there")
             else:
@@ -170,5 +182,11 @@ def parse_list(text: str) -> dict[str, str]:
 
 
 def is_repository(path: Path) -> bool:
-    """Whether a directory looks like a bare repository; git asks for the same three."""
-    return os.path.lexists(path / "HEAD") and (path / "objects").is_dir() and (path / "refs").is_dir()
+    """Whether a directory looks like a bare repository; git asks for the same three. Raises OSError."""
+    try:
+        has_head = is_taken(path / "HEAD")
+    except OSError as error:
+        if error.errno != errno.ENAMETOOLONG:  # a long name with ".git" behind it
+            raise
+        return False
+    return has_head and is_directory(path / "objects") and is_directory(path / "refs")

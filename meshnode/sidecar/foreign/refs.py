@@ -31,6 +31,7 @@ from meshnode.base.ids import (
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.disk.files import on_disk, read_file
 from meshnode.git.process.command import GitCommands
+from meshnode.presence import is_link
 from meshnode.sidecar.foreign.view import View
 
 EITHER_FORMAT: Final = "either"
@@ -159,7 +160,7 @@ def _loose(folder: Path, above: str) -> Iterator[tuple[RefName, Path]]:
 
 def _read_value(path: Path, hex_id: re.Pattern[str]) -> RefValue | None:
     """What a reference's file holds; None for nothing that git takes."""
-    if path.is_symlink() and (target := str(path.readlink())).startswith("refs/"):
+    if is_link(path) and (target := str(path.readlink())).startswith("refs/"):
         return symbolic(RefName(target))
     text = (read_file(path) or b"").decode("utf-8", "surrogateescape")
     if text.startswith(SYMBOLIC):

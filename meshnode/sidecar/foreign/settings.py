@@ -12,6 +12,7 @@ from meshnode.base.errors import Corrupt
 from meshnode.base.lru import LruCache
 from meshnode.git.disk.files import on_disk
 from meshnode.git.process.command import GitCommands
+from meshnode.presence import is_file, is_there
 
 SHORT_BYTES_MAX: Final = 4 << 10
 """Longest text that is remembered; a longer one names remotes or branches, and is no other repository's."""
@@ -56,8 +57,8 @@ class ForeignSettings:
 def _short_text(path: Path) -> bytes | None:
     """What a short plain file holds, b"" where there is none; None: git is to open it, and to say what is wrong with it."""
     try:
-        if not path.is_file():
-            return None if path.exists() else b""
+        if not is_file(path):
+            return None if is_there(path) else b""
         with path.open("rb") as file:
             text = file.read(SHORT_BYTES_MAX + 1)
     except OSError:

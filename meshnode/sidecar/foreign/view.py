@@ -33,6 +33,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk, remove_tree
 from meshnode.git.disk.layout import NO_HEAD
 from meshnode.git.process.command import GitCommands
+from meshnode.presence import is_taken
 from meshnode.sidecar.foreign.settings import ForeignSettings
 
 SERVED: Final = re.compile(
@@ -158,7 +159,7 @@ def format_settings(settings: list[tuple[str, str]]) -> str:
 def _make_view(place: Path, git_dir: Path, settings: list[tuple[str, str]]) -> None:
     place.mkdir(exist_ok=True)
     for name in LINKED:
-        if not os.path.lexists(place / name):
+        if not is_taken(place / name):
             (place / name).symlink_to(git_dir.absolute() / name)
     (place / "HEAD").write_text(NO_HEAD)
     (place / "config").write_text(format_settings(settings))

@@ -29,6 +29,7 @@ from meshnode.core.default_branch import BRANCHES, find_default_branch
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
+from meshnode.presence import is_there
 from meshnode.sidecar.foreign.places import Place
 from meshnode.sidecar.foreign.refs import FoundRefs, read_references
 from meshnode.sidecar.foreign.view import View, Views
@@ -229,7 +230,7 @@ def _look_at_files(path: Path) -> tuple[int, list[Note]]:
     is_closed = any(not isinstance(error, FileNotFoundError) for error in unreadable)  # pushes make and remove files
     if is_closed or not os.access(path / "objects", os.R_OK | os.X_OK):
         notes.append(Note("files cannot be read by this user; run this as their owner", is_obstacle=True))
-    if (path / "shallow").exists() and (path / "shallow").stat().st_size:
+    if is_there(path / "shallow") and (path / "shallow").stat().st_size:
         notes.append(
             Note("its history is cut off (shallow); complete it with `git fetch --unshallow`", is_obstacle=True)
         )
@@ -239,7 +240,7 @@ def _look_at_files(path: Path) -> tuple[int, list[Note]]:
         )
     if loose >= LOOSE_MANY:
         notes.append(Note(f"it has {loose} loose objects; `git gc` first makes the copy quicker"))
-    if left := [lock for lock in _LOCKS if (path / lock).exists()]:
+    if left := [lock for lock in _LOCKS if is_there(path / lock)]:
         notes.append(
             Note(f"{', '.join(left)}: git is at work, or was killed; if it stays, remove it before the switch")
         )

@@ -23,6 +23,7 @@ from meshnode.git.replica.object_checks import is_plain_tree, split_tree
 from meshnode.git.replica.object_ids import object_id
 from meshnode.git.replica.pack_parser import OBJECTS_MAX, SmallPack, WholeObject, format_entry
 from meshnode.git.replica.pack_writer import write_pack
+from meshnode.presence import is_file, paths_in
 
 PACKS_MAX: Final = 4
 _LOOSE: Final = re.compile(rb"(blob|tree|commit|tag) [0-9]+\0")
@@ -56,7 +57,7 @@ def pack_if_tiny(objects: Path, object_format: str, tips: Iterable[ObjectId]) ->
 
 
 def _read_packs(directory: Path, object_format: str) -> dict[ObjectId, WholeObject]:
-    paths = list(directory.glob("*.pack"))
+    paths = paths_in(directory, "*.pack")
     if len(paths) > PACKS_MAX:
         raise _AskGit
     found: dict[ObjectId, WholeObject] = {}
@@ -80,7 +81,7 @@ def _read_loose(objects: Path, oid: ObjectId, object_format: str) -> WholeObject
 
 
 def _read_short(path: Path) -> bytes:
-    if not path.is_file() or path.stat().st_size > SMALL_BYTES_MAX:
+    if not is_file(path) or path.stat().st_size > SMALL_BYTES_MAX:
         raise _AskGit
     return path.read_bytes()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import subprocess
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -48,6 +49,21 @@ def git(*args: str, cwd: Path, check: bool = True, stdin: str = "") -> str:
     )
     assert not check or done.returncode == 0, f"git {' '.join(args)}: {done.stdout}"
     return done.stdout.strip()
+
+
+def fail_below(monkeypatch, folder: Path, number: int) -> None:
+    """Have the system answer with an error whenever this process asks what something in the folder is."""
+
+    def failing(stat):
+        def ask(path, **options):
+            if str(path).startswith(f"{folder}/"):
+                raise OSError(number, os.strerror(number))
+            return stat(path, **options)
+
+        return ask
+
+    for name in ("stat", "lstat"):
+        monkeypatch.setattr(os, name, failing(getattr(os, name)))
 
 
 def make_bare(path: Path, *, commits: int = 1, branch: str = "main", args: tuple[str, ...] = ()) -> Path:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import errno
+
 import pytest
 
 from meshnode.base.errors import InvalidRequest
 from meshnode.sidecar.foreign.places import FolderPlaces, ListedPlaces, parse_list
+from tests.adapters.sidecar.foreign import fail_below
 
 
 def a_repository(path):
@@ -22,6 +25,21 @@ def test_folders_are_names_and_a_repository_that_comes_later_is_found(tmp_path):
     assert places.find("team/app").path == tmp_path / "team" / "app.git"
     assert places.find("Team/App") is None, "a token for Team/* is none for team/*"
     assert places.find("team") is None
+
+
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_a_repository_whose_disk_will_not_answer_is_told_of_and_not_called_absent(tmp_path, monkeypatch, is_listed):
+    stale, _ = a_repository(tmp_path / "stale.git"), a_repository(tmp_path / "well.git")
+    (tmp_path / ".ssh").mkdir()
+    (tmp_path / "list").write_text("stale,stale\nwell,well\n")
+    fail_below(monkeypatch, stale, errno.ESTALE)
+    fail_below(monkeypatch, tmp_path / ".ssh", errno.EACCES)
+    places, told = ListedPlaces(tmp_path, tmp_path / "list") if is_listed else FolderPlaces(tmp_path), {}
+    assert [place.name for place in places.walk(on_unreadable=told.__setitem__)] == ["well"]
+    assert [(path.stem, why) for path, why in told.items()] == [("stale", "Stale file handle")]
+    with pytest.raises(OSError, match="Stale"):
+        places.find("stale")
+    assert places.find("a" * 255) is None
 
 
 def test_a_listing_goes_on_after_any_name_in_byte_order(tmp_path):
