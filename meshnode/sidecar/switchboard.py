@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, nullcontext
 
 from meshnode.auth.stream import SignedStream
-from meshnode.base.errors import MeshError, PeerUnavailable, ReplicaBehind
+from meshnode.base.errors import Hindered, MeshError, PeerUnavailable, ReplicaBehind
 from meshnode.base.ids import Generation, NodeId, RepositoryName
 from meshnode.base.iterators import closing
 from meshnode.engine.write.pack_admission import PackAdmission
@@ -133,12 +133,21 @@ class Switchboard:
         cluster = self.cluster
         if cluster is None and not request.is_small:
             return await self._here.receive_pack(request, body)
-        if cluster is not None and await self._repositories.find_place(request.name) is None:
+        if cluster is not None and not await self._may_be_here(request.name):
             return await cluster.receive_pack(request, body)
         outcome = PushOutcome()
         return TransportReply(
             generation=Generation(0), body=self._push(request, body, outcome), node=self._own, outcome=outcome
         )
+
+    async def _may_be_here(self, name: RepositoryName) -> bool:
+        """Whether a repository is here or could come back. One that has moved does not need its old place to answer."""
+        try:
+            return await self._repositories.find_place(name) is not None
+        except Hindered:
+            if not self._table.is_in_cluster(name):
+                raise
+            return True
 
     async def _push(
         self, request: TransportRequest, body: AsyncIterator[bytes], outcome: PushOutcome

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import InvalidRequest, NotServed, RepositoryNotFound
+from meshnode.base.errors import Hindered, InvalidRequest, NotServed, RepositoryNotFound
 from meshnode.base.ids import (
     Generation,
     ObjectId,
@@ -54,8 +54,15 @@ class ForeignRepositories:
         self._peeled: LruCache[ObjectId, ObjectId] = LruCache(PEELED_MAX)
 
     async def find_place(self, name: RepositoryName) -> Place | None:
-        """Where the repository lies, None where there is none."""
-        return await on_disk(self._places.find, name)
+        """Where the repository lies, None where there is none. Raises Hindered: the storage will not say."""
+
+        def find() -> Place | None:
+            try:
+                return self._places.find(name)
+            except OSError as error:
+                raise Hindered("the old storage cannot be read", name=name, cause=error.strerror) from error
+
+        return await on_disk(find)
 
     async def open(self, name: RepositoryName) -> View:
         """The repository of that name, for git to work on.

@@ -109,7 +109,7 @@ class Migrator:
     async def start(self) -> None:
         """Take up what an earlier process left, as the table has it, and go on with it. Raises CatalogUnavailable."""
         for move in list(self.table.moves.values()):
-            place = await on_disk(self._places.find, move.name)
+            place = await on_disk(self._find_readable, move.name)
             if move.state in IN_CLUSTER or place is None or not await on_disk(is_held, place.path):
                 continue
             await on_disk(give_back, place.path, move.modes)
@@ -167,10 +167,18 @@ class Migrator:
         """For each, the references that another program made in the old place after the switch."""
 
         def find(move: Move) -> list[str]:
-            place = self._places.find(move.name) if move.state is State.MOVED else None
+            place = self._find_readable(move.name) if move.state is State.MOVED else None
             return [] if place is None else find_late(place.path)
 
         return await on_disk(lambda: [find(move) for move in moves])
+
+    def _find_readable(self, name: RepositoryName) -> Place | None:
+        """For what goes through all repositories: one whose old place fails is passed over."""
+        try:
+            return self._places.find(name)
+        except OSError as error:
+            _LOG.warning("old_place_unreadable", repository=name, error=str(error))
+            return None
 
     def _find(self, names: Collection[RepositoryName]) -> list[Place]:
         if not names:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
 import re
 import shutil
 from dataclasses import replace
@@ -11,7 +13,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from meshnode.base.errors import InvalidRequest, NotServed, ReplicaBehind, RepositoryExists
+from meshnode.base.errors import InvalidRequest, MeshError, NotServed, ReplicaBehind, RepositoryExists
 from meshnode.catalog.memory import MemoryCatalog
 from meshnode.engine.ground.system import SystemClock
 from meshnode.sidecar.foreign.hold import folder_modes, is_held, take_hold
@@ -20,7 +22,15 @@ from meshnode.sidecar.migration.migrator import SMALL_BYTES_MAX, SMALL_PER_PLACE
 from meshnode.sidecar.migration.table import Move, MoveTable, State
 from meshnode.sidecar.switchboard import Switchboard
 from meshnode.v1 import migration_pb2, operation_pb2, ref_pb2, repository_pb2
-from tests.adapters.sidecar.foreign import commit, git, make_bare, make_catalog, running_cluster, running_sidecar
+from tests.adapters.sidecar.foreign import (
+    commit,
+    fail_below,
+    git,
+    make_bare,
+    make_catalog,
+    running_cluster,
+    running_sidecar,
+)
 
 WAIT_S = 600
 SIDECAR = "sidecar"
@@ -257,6 +267,33 @@ async def test_a_switch_that_was_interrupted_is_given_back_and_done_again(tmp_pa
             told = await ended(sidecar, "")
             assert (told["team/app"].state, bool(told["team/app"].reason)) == ("moved", True)
             assert is_held(bare)
+    await catalog.close()
+
+
+@pytest.mark.parametrize("number", [errno.ESTALE, errno.EACCES])
+async def test_an_old_place_that_fails_sends_no_push_astray_and_hinders_nothing_that_has_moved(
+    tmp_path, monkeypatch, number
+):
+    root, catalog, work = tmp_path / "repos", await make_catalog(SIDECAR), make_bare(tmp_path / "work.git")
+    stays, _ = make_bare(root / "team" / "stays.git"), make_bare(root / "team" / "moves.git")
+    async with running_cluster(tmp_path / "n1") as access:
+        async with running_sidecar(root, tmp_path / "data", cluster=access, catalog=catalog) as sidecar:
+            await moved(sidecar, "team/moves")
+            await sidecar.parts.table.put(Move(name="team/stays", state=State.STAYED, order=2, request_key="key"))
+        fail_below(monkeypatch, root, number)
+        async with running_sidecar(root, tmp_path / "data", cluster=access, catalog=catalog) as sidecar:
+            said = await sidecar.git("push", sidecar.url("team/stays"), "main:new", cwd=work, check=False)
+            with pytest.raises(MeshError, match="the old storage cannot be read"):
+                await sidecar.api.repository.create(repository_pb2.CreateRequest(name="team/stays"))
+            asked = repository_pb2.ExistsRequest(name="team/stays")
+            assert not (await sidecar.parts.cluster.api.repository.exists(asked)).exists
+            assert os.strerror(number) in said
+            await sidecar.git("push", sidecar.url("team/moves"), "main:new", cwd=work)
+            assert await sidecar.commit("team/moves", "new") == git("rev-parse", "main", cwd=work)
+            assert (await ended(sidecar, ""))["team/moves"].state == "moved"
+            monkeypatch.undo()
+            await sidecar.git("push", sidecar.url("team/stays"), "main:new", cwd=work)
+            assert git("rev-parse", "new", cwd=stays) == git("rev-parse", "main", cwd=work)
     await catalog.close()
 
 
