@@ -132,6 +132,7 @@ test-git: test-setup  ## tests that git takes part in, on another git: GIT=/path
 proof: test-setup $(VENV)/stamp-fuzz  ## for a night: what make test has no time for; every case, long simulations, chaos, fuzzing
 	@export TEST_BUDGET=inf; status=0; set -x; \
 	$(PYTEST) -n 2 tests/crash tests/sim/test_seeds.py tests/e2e/test_spawn.py || status=1; \
+	for error in ENOMEM EACCES ENOSPC EIO; do $(PY) -m tests.crash.errors --error $$error || status=1; done; \
 	$(PYTEST) -m proof tests/e2e tests/sim || status=1; \
 	$(MAKE) --no-print-directory test-git || status=1; \
 	$(PY) -m tests.sim.run --start 1000 --runs 100000 || status=1; \

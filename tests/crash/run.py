@@ -92,7 +92,7 @@ class Stage:
 
     def survey(self) -> Survey:
         """Let the scenario come to its end once, watching."""
-        self._renew()
+        self.renew()
 
         def site(step: Step) -> Site:
             return Site(self.data, self.source, self.ledger.copy(), step=step, is_logged=self.scenario.is_logged)
@@ -107,9 +107,9 @@ class Stage:
         found: Survey = answers[0]
         return found
 
-    def die_at(self, number: int, mode: str) -> list[str]:
-        """Live until the `number`-th change and die there; what is wrong afterwards."""
-        self._renew()
+    def die(self, number: int, mode: str) -> Ledger | str:
+        """Live until the `number`-th change and die there; what the world knows then, or why it did not die."""
+        self.renew()
         ledger = self.ledger.copy()
 
         async def doomed(tell: Callable[[Fact], None]) -> None:
@@ -124,30 +124,41 @@ class Stage:
 
         facts, status = live(lambda tell: asyncio.run(doomed(tell)))
         if status != -signal.SIGKILL:
-            return [f"{NOT_DEAD} but ended with {status}: {_last_line(facts)}"]
+            return f"{NOT_DEAD} but ended with {status}: {_last_line(facts)}"
         for fact in facts:
             ledger.note(fact)
-        # Whoever rebuilds a catalog comes before the start. A planted bug is known by what a start shows of it.
-        is_described = number % 2 and not self.planted
         if mode in CUTS:
             shutil.rmtree(self.data)
             self._left.rename(self.data)
-            if is_described:
-                describe_disk(self.data)
+        return ledger
+
+    def die_at(self, number: int, mode: str) -> list[str]:
+        """`die`; what is wrong afterwards."""
+        ledger = self.die(number, mode)
+        if isinstance(ledger, str):
+            return [ledger]
+        # Whoever rebuilds a catalog comes before the start. A planted bug is known by what a start shows of it.
+        is_described = number % 2 and not self.planted
+        if mode in CUTS and is_described:
+            describe_disk(self.data)
         problems = [] if mode in CUTS and not is_described else look(self.data, ledger)
         worlds = [("", ledger)] + [(" (published later)", ledger.publishing(one)) for one in ledger.undecided()]
         if len(worlds) > 1:
-            _copy(self.data, self._dead)
+            copy_over(self.data, self._dead)
         for place, (what, world) in enumerate(worlds):
             if place:
-                _copy(self._dead, self.data)
-            answers, status = live(partial(_verify_and_tell, self, world))
-            found = answers[0] if status == 0 and answers else [f"the start ended with {status}: {_last_line(answers)}"]
-            problems += [problem + what for problem in found]
+                copy_over(self._dead, self.data)
+            problems += [problem + what for problem in self.start(world)]
         return problems
 
-    def _renew(self) -> None:
-        _copy(self._template, self.data)
+    def start(self, world: Ledger) -> list[str]:
+        """Start a node on the directory as it lies there; what is wrong."""
+        answers, status = live(partial(_verify_and_tell, self, world))
+        return answers[0] if status == 0 and answers else [f"the start ended with {status}: {_last_line(answers)}"]
+
+    def renew(self) -> None:
+        """Make the directory what every life begins with."""
+        copy_over(self._template, self.data)
 
 
 def live(life: Callable[[Callable[[Any], None]], None]) -> tuple[list[Any], int]:
@@ -202,7 +213,7 @@ def _verify_and_tell(stage: Stage, world: Ledger, tell: Callable[[Any], None]) -
     _tell_result(tell, verify(stage.data, stage.source, world, stage.scenario))
 
 
-def _copy(source: Path, target: Path) -> None:
+def copy_over(source: Path, target: Path) -> None:
     shutil.rmtree(target, ignore_errors=True)
     shutil.copytree(source, target, symlinks=True)
 
@@ -276,6 +287,17 @@ def run_scenario(name: str, work: Path, options: argparse.Namespace) -> Outcome:
     return outcome
 
 
+def prepare_process() -> None:
+    """Have every run be the same, and git processes that outlive a fork be this one's to reap."""
+    clean_environment(os.environ)
+    ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+
+
+def new_work() -> Path:
+    """A directory for a `Stage`."""
+    return Path(tempfile.mkdtemp(prefix="crash-", dir=_MEMORY if _MEMORY.is_dir() else None))
+
+
 def main(arguments: Sequence[str] | None = None) -> int:
     """The command."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -295,11 +317,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--seconds", type=float, default=inf, help="a quarter of the deaths, and more until then")
     parser.add_argument("--keep", type=Path, help="work here, and leave what is there at the end")
     options = parser.parse_args(arguments)
-    clean_environment(os.environ)
-    ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    prepare_process()
     problems = 0
     for name in options.scenario or SCENARIOS:
-        work = options.keep or Path(tempfile.mkdtemp(prefix="crash-", dir=_MEMORY if _MEMORY.is_dir() else None))
+        work = options.keep or new_work()
         work.mkdir(exist_ok=True)
         outcome = run_scenario(name, work, options)
         if not options.keep:

@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from tests.budget import share_s
+from tests.crash import errors
 from tests.crash import run as crash_run
 from tests.crash.planted import PLANTED, PLANTED_IN_START
 from tests.crash.scenarios import SCENARIOS
@@ -17,7 +18,7 @@ SHARE_S = 3
 """For one scenario, beside the quarter of its deaths that is always died; the longest takes a minute of a quiet core."""
 ENDS_S = 1_500.0
 
-import_before_forks(crash_run.__name__)
+import_before_forks(crash_run.__name__, errors.__name__)
 
 CAUGHT = {
     "vote-before-the-record": ("push", "what it had voted for is lost"),
@@ -60,3 +61,10 @@ def test_a_planted_bug_is_caught(name: str) -> None:
     done = run(scenario, "--planted", name)
     assert done.returncode == 1, done.stdout + done.stderr
     assert complaint in done.stdout
+
+
+@pytest.mark.parametrize("error", ["EACCES", "ENOMEM"])
+def test_a_log_or_journal_that_cannot_be_read_is_not_taken_for_an_empty_one(error: str) -> None:
+    only = r"^(stat|list) /(redo|\S+/journal)/? |^stat /repositories/~/~ redo_files"
+    done = run_fork(errors.main, ["logged-pushes", "--error", error, "--only", only], os.environ, ENDS_S)
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -39,6 +39,7 @@ from tests.crash.scenario import Scenario
 from tests.crash.site import Site
 
 NEXT: Final = RefName("refs/heads/written-afterwards")
+TAKEN_OUT: Final = "the node takes itself out: what it had voted for is lost"
 _NO_HEAD: Final = "ref: refs/heads/.invalid"
 _KEPT: Final = re.compile(
     r"lock|touched/\d+-[0-9a-f]{32}|deleted/\d+-[0-9a-f]{32}\.json"
@@ -107,6 +108,13 @@ async def verify(data: Path, source: Source, ledger: Ledger, scenario: Scenario)
     return verifier.problems
 
 
+async def verify_start(site: Site, scenario: Scenario, node: Started) -> list[str]:
+    """What is wrong with what a node that has just started stands by."""
+    verifier = _Verifier(site, scenario)
+    await verifier.check_start(node)
+    return verifier.problems
+
+
 class _Verifier:
     def __init__(self, site: Site, scenario: Scenario) -> None:
         self.site = site
@@ -122,7 +130,7 @@ class _Verifier:
             record = await node.record(key)
             assert record is not None
             if OWN in record.inconsistent and OWN not in before.inconsistent:
-                self.complain(key, "the node takes itself out: what it had voted for is lost")
+                self.complain(key, TAKEN_OUT)
             elif OWN not in before.inconsistent:
                 await self._check_replica(key, record)
 
