@@ -88,7 +88,8 @@ class SyncHistory(Push):
         if found is not None and found.generation >= self.state.generation:
             return
         sync = replace(self.missed[0], round_id=RoundId("5" * 32))
-        await ingest(site.stores, sync, site.source.pack([site.objects.third], [site.objects.first]))
+        haves = [] if found is None else [site.objects.first]
+        await ingest(site.stores, sync, site.source.pack([site.objects.third], haves))
         await site.stores.store.replace(self.state, self.writes.refs, sync.round_id, history=self.missed)
 
 

@@ -16,4 +16,4 @@ def add_flood(repository: Path, *, alike: int = 0) -> None:
     common = chance.randbytes(alike)
     for _ in range(PACKS_MIN):
         files = [make_file(common + chance.randbytes(40)) for _ in range(FLOOD_OBJECTS // PACKS_MIN)]
-        git("index-pack", "--stdin", git_dir=repository, stdin=make_pack(files))
+        git("index-pack", "--stdin", "--no-rev-index", git_dir=repository, stdin=make_pack(files))
