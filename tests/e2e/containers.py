@@ -29,6 +29,8 @@ _BASE = "localhost/meshnode-base:bookworm"
 _NODE = "localhost/meshnode:test"
 _SERVERS = "localhost/meshnode-servers:test"
 _PROJECT = "meshnodetest"
+_JUST_ENDED = re.compile(r"read /proc/\d+/cgroup: no such process")
+"""Podman 4.3 fails so where a container ends while it is inspected (its issue 16383), and compose keeps inspecting `init` until that ends."""
 
 COMMIT = "0123456789ab"
 """What the build is told, since the sources are copied without their repository."""
@@ -80,7 +82,13 @@ class Compose:
         """Run docker-compose on the project; its output."""
         program = find_program("docker-compose", package="docker-compose")
         file = str(_ROOT / "deploy/compose.yaml")
-        return self._run([program, "-f", file, "-p", _PROJECT, *arguments], timeout_s, check=check)
+        command = [program, "-f", file, "-p", _PROJECT, *arguments]
+        try:
+            return self._run(command, timeout_s, check=check)
+        except AssertionError as error:
+            if not _JUST_ENDED.search(str(error)):
+                raise
+        return self._run(command, timeout_s, check=check)
 
     def operator(self, *arguments: str) -> str:
         """Run the `meshnode` command with the operator's key.
