@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import resource
+from contextlib import suppress
 from typing import Final
 
 log = logging.getLogger("meshnode.app")
@@ -19,9 +20,11 @@ NEEDED: Final = 8_192
 
 
 def allow_open_files() -> None:
-    """Raise this process's soft limit; warn where the hard one is too low."""
+    """Raise this process's soft limit; warn where it stays too low."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft < (allowed := min(hard, WANTED)):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
-    if hard < NEEDED:
-        log.warning("few_open_files", extra={"limit": hard, "advice": f"raise the hard limit (nofile) to {WANTED}"})
+        with suppress(OSError, ValueError):  # a sandbox may forbid it
+            resource.setrlimit(resource.RLIMIT_NOFILE, (allowed, hard))
+            soft = allowed
+    if soft < NEEDED:
+        log.warning("few_open_files", extra={"limit": soft, "advice": f"start it with a limit (nofile) of {WANTED}"})

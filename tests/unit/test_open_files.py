@@ -1,6 +1,7 @@
 """A server takes the open files that it may have, and says where they are few."""
 
 import resource
+from unittest.mock import Mock
 
 import pytest
 
@@ -23,3 +24,11 @@ def test_the_soft_limit_rises_and_never_falls(monkeypatch, caplog, *, soft, hard
     allow_open_files()
     assert limits == {resource.RLIMIT_NOFILE: (after, hard)}
     assert caplog.messages == warnings
+
+
+@pytest.mark.parametrize("error", [ValueError("not allowed to raise maximum limit"), OSError(38, "not implemented")])
+def test_a_server_that_may_not_raise_it_goes_on_and_says_so(monkeypatch, caplog, error):
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (1_024, 524_288))
+    monkeypatch.setattr(resource, "setrlimit", Mock(side_effect=error))
+    allow_open_files()
+    assert [(record.message, record.limit) for record in caplog.records] == [("few_open_files", 1_024)]
