@@ -12,6 +12,7 @@ Source: gitrepository-layout(5), lockfile.h; open(2) "O_EXCL" for links.
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 import time
@@ -149,7 +150,9 @@ def _unlock(lock: Path) -> None:
 def _is_ours(lock: Path) -> bool:
     try:
         return str(lock.readlink()) == OURS
-    except OSError:  # none, or a file
+    except OSError as error:
+        if error.errno not in {errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL}:  # none, or a file
+            raise
         return False
 
 

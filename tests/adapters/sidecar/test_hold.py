@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -111,3 +113,13 @@ async def test_a_push_is_refused_as_not_written_where_a_switch_takes_too_long():
             async with gate.writing("team/app"):
                 pass
         assert refused.value.nothing_written
+
+
+def test_a_lock_that_cannot_be_read_is_not_left_behind_in_silence(tmp_path):
+    bare = make_bare(tmp_path / "a.git")
+    take_hold(bare, "sha1")
+    with patch("os.readlink", side_effect=OSError(errno.ESTALE, "stale")), pytest.raises(OSError, match="stale"):
+        give_back(bare, {})
+    assert is_held(bare)
+    give_back(bare, {})
+    assert not list(bare.rglob("*.lock"))
