@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path, PurePosixPath
 from typing import Final, Protocol
 
-from meshnode.base.errors import InvalidRequest
+from meshnode.base.errors import Hindered, InvalidRequest
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.repository_names import PARTS_MAX
 from meshnode.base.texts import read_text
@@ -25,7 +25,7 @@ GIT: Final = ".git"
 LIST_BYTES_MAX: Final = 256 << 20
 """Longest list of repositories that is read: some million of them."""
 
-OnUnreadable = Callable[[Path, str], None]
+OnUnreadable = Callable[[Path, OSError], None]
 """Told of a folder that cannot be looked into, and why."""
 
 
@@ -50,8 +50,15 @@ class Places(Protocol):
         ...
 
 
-def _pass_over(_path: Path, _reason: str) -> None:
-    return
+def storage_failed(error: OSError) -> Hindered:
+    """The refusal of what needs to know what is there."""
+    return Hindered("the old storage cannot be read", cause=error.strerror)
+
+
+def _pass_over(_path: Path, error: OSError) -> None:
+    """Leave out what is gone or another user's, as `lost+found` is. Raises Hindered: else a part would pass for the whole."""
+    if error.errno not in {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EACCES, errno.EPERM}:
+        raise storage_failed(error) from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +95,7 @@ class FolderPlaces:
         try:
             entries = [entry.name for entry in os.scandir(folder) if entry.is_dir()]
         except OSError as error:
-            search.on_unreadable(folder, error.strerror or "it cannot be read")
+            search.on_unreadable(folder, error)
             return
         for entry in entries:
             path = folder / entry
@@ -97,7 +104,7 @@ class FolderPlaces:
                 is_one = is_repository(path)
             except OSError as error:
                 if not entry.startswith("."):
-                    search.on_unreadable(path, error.strerror or "it cannot be read")
+                    search.on_unreadable(path, error)
                 continue
             if is_one:
                 found.append((name.removesuffix(GIT), path, True))
@@ -138,10 +145,12 @@ class ListedPlaces:
             try:
                 path = self._path_of(folder)
             except OSError as error:
-                on_unreadable(self._root / folder, error.strerror or "it cannot be read")
+                on_unreadable(self._root / folder, error)
                 continue
             if path is None:
-                on_unreadable(self._root / folder, f"the list names it {name}, and no repository is there")
+                on_unreadable(
+                    self._root / folder, OSError(errno.ENOENT, f"the list names it {name}, and no repository is there")
+                )
             else:
                 yield Place(name, path)
 

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Hindered, InvalidRequest, NotServed, RepositoryNotFound
+from meshnode.base.errors import InvalidRequest, NotServed, RepositoryNotFound
 from meshnode.base.ids import (
     Generation,
     ObjectId,
@@ -30,7 +30,7 @@ from meshnode.git.disk.files import on_disk
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
 from meshnode.ports import Clock, Consistency, Objects, ReadView, RefsSnapshot
-from meshnode.sidecar.foreign.places import Place, Places
+from meshnode.sidecar.foreign.places import Place, Places, storage_failed
 from meshnode.sidecar.foreign.refs import FoundRefs, read_references
 from meshnode.sidecar.foreign.view import View, Views
 from meshnode.telemetry.logs import logger
@@ -60,7 +60,7 @@ class ForeignRepositories:
             try:
                 return self._places.find(name)
             except OSError as error:
-                raise Hindered("the old storage cannot be read", name=name, cause=error.strerror) from error
+                raise storage_failed(error) from error
 
         return await on_disk(find)
 

@@ -50,7 +50,9 @@ class Plan:
 async def make_plan(places: Places, commands: GitCommands, on_looked: Callable[[int, int], None]) -> Plan:
     """Look at every repository; `on_looked` is told how many were looked at, of how many. Writes nothing there."""
     unreadable: list[tuple[Path, str]] = []
-    found = await on_disk(lambda: list(places.walk(on_unreadable=lambda path, why: unreadable.append((path, why)))))
+    found = await on_disk(
+        lambda: list(places.walk(on_unreadable=lambda path, why: unreadable.append((path, why.strerror or str(why)))))
+    )
     surveys: list[Survey] = []
     with tempfile.TemporaryDirectory(prefix="meshnode-plan-") as scratch:
         surveyor = Surveyor(Views(Path(scratch) / "views", commands), commands)

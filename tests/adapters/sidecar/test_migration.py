@@ -297,6 +297,24 @@ async def test_an_old_place_that_fails_sends_no_push_astray_and_hinders_nothing_
     await catalog.close()
 
 
+async def test_all_repositories_are_not_those_that_a_failing_storage_still_shows(tmp_path, monkeypatch):
+    root = tmp_path / "repos"
+    stale, _ = make_bare(root / "team" / "stale.git"), make_bare(root / "team" / "well.git")
+    (root / "lost+found").mkdir()
+    fail_below(monkeypatch, root / "lost+found", errno.EACCES)
+    async with (
+        running_cluster(tmp_path / "n1") as access,
+        running_sidecar(root, tmp_path / "data", cluster=access) as sidecar,
+    ):
+        with monkeypatch.context() as meanwhile:
+            fail_below(meanwhile, stale, errno.ESTALE)
+            with pytest.raises(MeshError, match="the old storage cannot be read"):
+                await moved(sidecar)
+            with pytest.raises(MeshError, match="the old storage cannot be read"):
+                await sidecar.api.repository.list(repository_pb2.ListRequest())
+        assert set(await moved(sidecar)) == {"team/stale", "team/well"}
+
+
 async def test_while_the_cluster_is_away_people_go_on_in_the_old_place(tmp_path):
     bare = make_bare(tmp_path / "repos" / "team" / "app.git")
     async with running_cluster(tmp_path / "n1") as access:

@@ -36,7 +36,7 @@ def test_a_repository_whose_disk_will_not_answer_is_told_of_and_not_called_absen
     fail_below(monkeypatch, tmp_path / ".ssh", errno.EACCES)
     places, told = ListedPlaces(tmp_path, tmp_path / "list") if is_listed else FolderPlaces(tmp_path), {}
     assert [place.name for place in places.walk(on_unreadable=told.__setitem__)] == ["well"]
-    assert [(path.stem, why) for path, why in told.items()] == [("stale", "Stale file handle")]
+    assert [(path.stem, why.strerror) for path, why in told.items()] == [("stale", "Stale file handle")]
     with pytest.raises(OSError, match="Stale"):
         places.find("stale")
     assert places.find("a" * 255) is None
