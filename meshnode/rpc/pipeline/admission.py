@@ -25,7 +25,7 @@ CALLS_MAX: Final = 512
 """Calls of applications at once. The event loop serves about 1,700 signed calls a second (measured), so this many
 take a third of a second: more would only hold more memory."""
 WAITING_MAX: Final = 1_024
-"""Calls of applications that wait for a place. With those that run they leave other nodes half of what `intake.py` lets in."""
+"""Calls of applications that wait for a place."""
 WAITING_BYTES_MAX: Final = 64 << 10
 """A call that has brought more does not wait."""
 WAIT_MS: Final = 5_000

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from typing import Any, Final
+from typing import Any
 
 import grpc
 from google.protobuf.message import Message
 
 from meshnode.auth.responses import MessageTrace
 from meshnode.auth.stream import CONTINUE_KEY
+from meshnode.auth.tokens import VerifiedRequest
 from meshnode.base.errors import InvalidRequest, InvariantViolated
 from meshnode.base.iterators import closing
 from meshnode.base.reading import READING
@@ -25,9 +26,6 @@ from meshnode.wire.fields import check_count, may_have_too_many
 from meshnode.wire.message import parse
 
 Context = grpc.aio.ServicerContext[Any, Any]
-
-FIRST_MESSAGE_MS: Final = 300
-"""How long a refused stream's first message is waited for; it is sent together with the headers."""
 
 
 class ClientGone(InvalidRequest):
@@ -48,26 +46,41 @@ async def _sent(sending: Awaitable[None]) -> None:
 class CallMessages:
     """What was read and written of one call."""
 
-    def __init__(self, method: Method, context: Context, request: MessageTrace) -> None:
+    def __init__(self, method: Method, context: Context) -> None:
         self._method = method
         self._context = context
         self._is_rest_wanted = False
         self._sending = asyncio.Lock()
-        self.request = request
+        self.was_read = False
+        """Whether a message was asked for."""
+        self.request = MessageTrace()
         self.response = MessageTrace()
         self.first_answer: Answer | None = None
         self.bytes_in = 0
         self.bytes_out = 0
 
+    async def read(self) -> bytes | None:
+        """The next message's bytes, unchecked; None at the end."""
+        self.was_read = True
+        body = await self._context.read()
+        if not isinstance(body, bytes):
+            return None
+        self.bytes_in += len(body)
+        return body
+
+    def note_request(self, body: bytes, verified: VerifiedRequest | None) -> None:
+        """Count a message of the request. Raises Unauthenticated: it is the first, and not the one that was signed."""
+        if self.request.count == 0 and verified is not None:
+            verified.check_body(body)
+            self.request.first_digest = verified.body_digest
+        self.request.note(body)
+
     async def requests(
-        self, check: Callable[[bytes], None] | None, begin: Callable[[Message], Awaitable[None]]
+        self, verified: VerifiedRequest | None, begin: Callable[[Message], Awaitable[None]]
     ) -> AsyncGenerator[Message, None]:
-        """The messages of the request; `check` sees the first one's bytes, then `begin` what they say."""
-        while (body := await self._context.read()) is not grpc.aio.EOF:
-            self.bytes_in += len(body)
-            if self.request.count == 0 and check is not None:
-                check(body)
-            self.request.note(body)
+        """The messages of the request; `begin` hears what the first one says."""
+        while (body := await self.read()) is not None:
+            self.note_request(body, verified)
             message = await self.parse(body)
             if self.request.count == 1:
                 await begin(message)
@@ -133,19 +146,6 @@ class CallMessages:
             pass
         if self.request.count == 0:
             raise InvalidRequest("request has no message", method=self._method.path)
-
-    async def take_first(self) -> None:
-        """Read the message that is surely on its way before the call is refused.
-
-        A client of grpc.aio whose write is cut off by the refusal reports the cut, not the refusal.
-        """
-        if not self._method.is_streaming or self.request.count:
-            return
-        try:
-            async with asyncio.timeout(FIRST_MESSAGE_MS / 1000):
-                await self._context.read()
-        except TimeoutError:
-            return
 
     async def _write(self, answer: Answer) -> None:
         if (reading := READING.get()) is not None:

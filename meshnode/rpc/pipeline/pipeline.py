@@ -1,6 +1,6 @@
 """Runs every call through the same steps, so that no servicer can forget one.
 
-    token -> role -> draining, place -> first message parsed -> on record, where it is an administrative action
+    token -> role -> the only message -> draining, place -> first message parsed -> on record, where it is an administrative action
           -> servicer -> status -> outcome on record -> signed trailer -> log line
 
 Messages are raw bytes here (`rpc/pipeline/call_messages.py`): what was signed is what is checked. Of `rpc/`, `except Exception`
@@ -27,6 +27,7 @@ from meshnode.auth.shared_signatures import SharedSignatures
 from meshnode.auth.tokens import AUTHORIZATION, UnknownKey, VerifiedRequest
 from meshnode.base.errors import (
     DeadlineExceeded,
+    InvalidRequest,
     MeshError,
     OutcomeUnknown,
     Unauthenticated,
@@ -41,6 +42,7 @@ from meshnode.rpc.pipeline.admission import Admission, check_role
 from meshnode.rpc.pipeline.call import Call, Handler, actor_and_forwarding, peer_of, request_id_of, subjects_of
 from meshnode.rpc.pipeline.call_audit import AuditedCall, CallAudit, note_refused
 from meshnode.rpc.pipeline.call_messages import CallMessages, ClientGone, Context
+from meshnode.rpc.pipeline.first_messages import FirstMessages
 from meshnode.rpc.pipeline.key_search import KeySearch
 from meshnode.rpc.pipeline.method import CallerRole, Kind, Method
 from meshnode.rpc.pipeline.observer import Observer, Served
@@ -51,7 +53,7 @@ from meshnode.telemetry.logs import bind
 from meshnode.wire.status import Status, status_of
 
 T = TypeVar("T")
-Unary = Callable[[bytes, Context], Awaitable[bytes]]
+Unary = Callable[[Any, Context], Awaitable[bytes]]
 Streaming = Callable[[Any, Context], Awaitable[None]]
 
 ANSWER_HEADSTART: Final = 0.95
@@ -90,9 +92,10 @@ class Pipeline:
     """Hears which node called, whatever it wants."""
     signatures: SharedSignatures = field(default_factory=SharedSignatures)
     slices: Slices = field(default_factory=Slices)
+    first_messages: FirstMessages = field(default_factory=FirstMessages)
 
     def unary(self, method: Method, run: Handler) -> Unary:
-        """The handler of a unary method, from bytes to bytes."""
+        """The handler of a unary method. It reads the request itself, when it knows who calls."""
 
         async def answer(exchange: _Exchange, request: Message, call: Call) -> bytes:
             return exchange.messages.note_answer(await run(request, call))
@@ -114,13 +117,14 @@ class Pipeline:
     def _of_one_message(self, method: Method, answer: Callable[[_Exchange, Message, Call], Awaitable[bytes]]) -> Unary:
         """The handler of a method whose request is one message; `answer` gives the last of the answer's."""
 
-        async def serve(body: bytes, context: Context) -> bytes:
-            exchange = _Exchange(self, method, context, MessageTrace.of(body))
-            exchange.messages.bytes_in = len(body)
-            return await exchange.to_its_end(steps(exchange, body)) or b""
+        async def serve(_: object, context: Context) -> bytes:
+            exchange = _Exchange(self, method, context)
+            return await exchange.to_its_end(steps(exchange)) or b""
 
-        async def steps(exchange: _Exchange, body: bytes) -> bytes:
-            await exchange.authenticate(body)
+        async def steps(exchange: _Exchange) -> bytes:
+            await exchange.authenticate()
+            body = await exchange.only_message()
+            await exchange.wait_for_place()
             with self.admission.enter(exchange.caller, method):
                 call = exchange.call(body)
                 request = await exchange.messages.parse(body)
@@ -133,11 +137,12 @@ class Pipeline:
         """The handler of a method that streams in at least one direction."""
 
         async def serve(_: object, context: Context) -> None:
-            exchange = _Exchange(self, method, context, MessageTrace())
+            exchange = _Exchange(self, method, context)
             await exchange.to_its_end(steps(exchange))
 
         async def steps(exchange: _Exchange) -> None:
-            await exchange.authenticate(None)
+            await exchange.authenticate()
+            await exchange.wait_for_place()
             with self.admission.enter(exchange.caller, method):
                 call = exchange.call(b"")
                 await exchange.in_time(call, answer(exchange, call))
@@ -153,11 +158,11 @@ class Pipeline:
 class _Exchange:
     """One call on its way through the steps."""
 
-    def __init__(self, pipeline: Pipeline, method: Method, context: Context, request: MessageTrace) -> None:
+    def __init__(self, pipeline: Pipeline, method: Method, context: Context) -> None:
         self._pipeline = pipeline
         self._method = method
         self._context = context
-        self.messages = CallMessages(method, context, request)
+        self.messages = CallMessages(method, context)
         self._metadata: dict[str, str | bytes] = {}
         for key, value in context.invocation_metadata() or ():
             self._metadata.setdefault(key, value)
@@ -186,48 +191,64 @@ class _Exchange:
     def _caller_name(self) -> str:
         return "" if self._verified is None else self._verified.caller.issuer
 
-    async def authenticate(self, body: bytes | None) -> None:
-        """Check token and role, and wait for a place where there is none. Raises Unauthenticated, Forbidden, Overloaded, CatalogUnavailable.
+    @property
+    def _is_open(self) -> bool:
+        """Whether a token that does not fit is as good as none.
+
+        So it is where introspection is open: a client that sends one token with everything, such as grpcurl, asks reflection with the
+        token of the method it is about to call. A method that is open to whoever can prove an invitation is no different.
+        """
+        return self._method.is_open or (self._method.is_introspection and self._pipeline.is_open_introspection)
+
+    async def authenticate(self) -> None:
+        """Check token and role. Raises Unauthenticated, Forbidden, Overloaded, CatalogUnavailable.
 
         A key that is not known may be one that was listed a moment ago: then the list is read once more.
         """
         try:
-            self._verify(body)
+            self._verify()
         except UnknownKey:
             if not await self._pipeline.keys.look():
                 raise
-            self._verify(body)
+            self._verify()
         if self.caller is not None and self.caller.kind is CallerKind.NODE:
             self._pipeline.on_node(NodeId(self.caller.name))
         check_role(self.caller, self._method)
         verified = self._verified
         if self._method.is_replay_refused and verified is not None and verified.is_good_elsewhere(self._pipeline.own):
             await self._pipeline.spent.spend(verified.caller.issuer, verified.jti)
-        if self._pipeline.admission.should_wait(self.caller, self._method, len(body or b"")):
-            await self._pipeline.admission.wait(self.caller, self._time_ms())
 
-    def _verify(self, body: bytes | None) -> None:
-        """Check the token.
-
-        Where introspection is open, a token that does not fit is as good as none: a client that sends one token with
-        everything, such as grpcurl, asks reflection with the token of the method it is about to call. A method that
-        is open to whoever can prove an invitation is no different.
-        """
+    def _verify(self) -> None:
         authorization = self._metadata.get(AUTHORIZATION, "")
-        is_open = self._method.is_open or (self._method.is_introspection and self._pipeline.is_open_introspection)
         try:
-            if authorization or not is_open:
+            if authorization or not self._is_open:
                 self._verified = self._pipeline.verifier.verify(
                     authorization if isinstance(authorization, str) else "",
                     method=self._method.path,
-                    body=body,
+                    body=None,
                     is_replay_refused=self._method.is_replay_refused,
                 )
-                if body is not None:
-                    self.messages.request.first_digest = self._verified.body_digest
         except Unauthenticated:
-            if not is_open:
+            if not self._is_open:
                 raise
+
+    async def only_message(self) -> bytes:
+        """The request, checked against the token. Raises Unauthenticated, InvalidRequest, and as `FirstMessages.take`."""
+        body = await self._pipeline.first_messages.take(self.caller, self.messages.read)
+        if body is None:
+            raise InvalidRequest("request has no message", method=self._method.path)
+        try:
+            self.messages.note_request(body, self._verified)
+        except Unauthenticated:
+            self._verified = None
+            if not self._is_open:
+                raise
+        return body
+
+    async def wait_for_place(self) -> None:
+        """Wait, where the call has no place yet and may."""
+        if self._pipeline.admission.should_wait(self.caller, self._method, self.messages.bytes_in):
+            await self._pipeline.admission.wait(self.caller, self._time_ms())
 
     def call(self, body: bytes) -> Call:
         """What the servicer is told."""
@@ -261,8 +282,7 @@ class _Exchange:
 
     def requests(self) -> AsyncGenerator[Message, None]:
         """The messages of the request; the first is checked against the token."""
-        check = None if self._verified is None else self._verified.check_body
-        return self.messages.requests(check, self.begin)
+        return self.messages.requests(self._verified, self.begin)
 
     async def in_time(self, call: Call, work: Awaitable[T]) -> T:
         """Do `work`, which is stopped when the call's time is over."""
@@ -327,7 +347,8 @@ class _Exchange:
         if status is OK:
             self._context.set_trailing_metadata(tuple(trailing))
         else:
-            await self.messages.take_first()
+            if self._method.is_streaming and not self.messages.was_read:
+                await self._pipeline.first_messages.drop(self.caller, self.messages.read)
             await self._context.abort(status.code, status.detail, tuple(trailing))
 
     async def _share(self, verified: VerifiedRequest) -> str | None:

@@ -109,11 +109,11 @@ def _handlers(
         run = getattr(servicer, method.name, None)
         if run is None:
             raise InvariantViolated("servicer lacks a method of its service", method=method.path)
-        # Without serialisers gRPC hands over raw bytes. A stream in one direction looks on the wire like one in both.
+        # Without serialisers gRPC hands over raw bytes. On the wire, one message looks like a stream of one.
         if not method.is_streaming:
-            found[method.path] = grpc.unary_unary_rpc_method_handler(pipeline.unary(method, run))
+            found[method.path] = grpc.stream_unary_rpc_method_handler(pipeline.unary(method, run))
         elif not method.is_request_streaming and method.position_number:
-            found[method.path] = grpc.unary_unary_rpc_method_handler(pipeline.answering(method, run))
+            found[method.path] = grpc.stream_unary_rpc_method_handler(pipeline.answering(method, run))
         else:
             found[method.path] = grpc.stream_stream_rpc_method_handler(pipeline.streaming(method, run))
     return found

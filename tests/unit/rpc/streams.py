@@ -129,7 +129,7 @@ class Member:
                 _Handlers(
                     {
                         LIST.path: grpc.stream_stream_rpc_method_handler(pipeline.streaming(LIST, self._list)),
-                        WHOLE.path: grpc.unary_unary_rpc_method_handler(pipeline.answering(WHOLE, self._list)),
+                        WHOLE.path: grpc.stream_unary_rpc_method_handler(pipeline.answering(WHOLE, self._list)),
                         PUT.path: grpc.stream_stream_rpc_method_handler(pipeline.streaming(PUT, self._put)),
                     }
                 ),

@@ -11,7 +11,7 @@ from google.protobuf.descriptor import FieldDescriptor
 
 from meshnode.auth import registry
 from meshnode.auth.answers import CallFailed
-from meshnode.auth.tokens import MessageTrace, TokenSigner
+from meshnode.auth.tokens import TokenSigner
 from meshnode.base.errors import (
     Corrupt,
     DeadlineExceeded,
@@ -466,8 +466,8 @@ async def test_write_that_meets_a_client_who_has_just_gone_is_no_defect(caplog: 
     method = next(method for method in METHODS if method.path.endswith("/FetchObjects"))
     for send in (CallMessages.want_rest, lambda messages: messages.answer(_once(b"pack"))):
         with pytest.raises(ClientGone):
-            await send(CallMessages(method, Gone(), MessageTrace()))
-    reading = Supervisor().spawn("push", CallMessages(method, Gone(), MessageTrace()).want_rest())
+            await send(CallMessages(method, Gone()))
+    reading = Supervisor().spawn("push", CallMessages(method, Gone()).want_rest())
     await asyncio.wait({reading})
     assert "task_failed" not in caplog.text
     async with Site(writes=FakeWrites(error=ClientGone("the client went away"))).calling("writer") as caller:

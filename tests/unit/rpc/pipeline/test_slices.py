@@ -10,7 +10,6 @@ from functools import partial
 
 import pytest
 
-from meshnode.auth.tokens import MessageTrace
 from meshnode.base.background import READER_THREADS, compute
 from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.base.reading import read_that_may_wait
@@ -126,7 +125,7 @@ async def test_a_short_answer_waits_for_only_a_few_messages_of_each_stream_befor
         for _ in range(10 * LONG_MESSAGES):
             yield b"chunk"
 
-    streams = [CallMessages(READ, Context(), MessageTrace()).answer_but_last(chunks()) for _ in range(30)]
+    streams = [CallMessages(READ, Context()).answer_but_last(chunks()) for _ in range(30)]
     await asyncio.gather(*(loop.slices.run("job", "List", one) for one in (*streams, loop.work("short", 3))))
     assert 30 * LONG_MESSAGES / 2 < loop.ended.index("short") < 30 * LONG_MESSAGES * 2
 
