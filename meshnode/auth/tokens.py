@@ -142,7 +142,7 @@ class VerifiedRequest:
         return own not in self.audiences or (len(self.audiences) > 1 and self.caller.kind is not CallerKind.NODE)
 
     def check_body(self, body: bytes) -> None:
-        """Check the only or first message of a request whose token was verified before it came.
+        """Check the only or first message.
 
         Raises:
             Unauthenticated: it is not the message that was signed.
@@ -269,27 +269,25 @@ class RequestVerifier:
         self._sessions = SessionTable()
         self._started_ms, self._started_monotonic_ms = clock.wall_ms(), clock.monotonic_ms()
 
-    def verify(
-        self, authorization: str, *, method: str, body: bytes | None, is_replay_refused: bool
-    ) -> VerifiedRequest:
+    def verify(self, authorization: str, *, method: str, is_replay_refused: bool) -> VerifiedRequest:
         """Check the `authorization` value of a call to `method`; takes about 30 microseconds.
 
-        `body` is the only or first message; None where it has not come yet: then call `check_body` when it does.
+        Call `check_body` when the only or first message has come.
         With `is_replay_refused` (every kind but ACCESSOR) the token is used up.
 
         Raises:
             Unauthenticated: no bearer token, malformed, unknown key or session, bad signature, expired, not yet valid,
-                of another audience, method or body, without them where they are needed, or used before.
+                of another audience or method, without method or body where they are needed, or used before.
             Overloaded: too many mutating calls to remember.
         """
         if authorization.startswith(SCHEME):
             if is_replay_refused:
                 raise Unauthenticated("sessions are for reads; sign this request", method=method)
-            return self._check_sealed(authorization, method, body)
+            return self._check_sealed(authorization, method)
         if authorization.startswith(SHARED):
             if not is_replay_refused:
                 raise Unauthenticated("only writes share a token; sign this request by itself", method=method)
-            return self._check_shared(authorization, method, body)
+            return self._check_shared(authorization, method)
         if not authorization.startswith(BEARER):
             raise Unauthenticated("request has no bearer token" if not authorization else "token is not a bearer token")
         token = parse_token(authorization.removeprefix(BEARER))
@@ -305,8 +303,6 @@ class RequestVerifier:
             may_share=token.claims.get("shares") is True,
         )
         self._check_subject(token, verified, method)
-        if body is not None:
-            verified.check_body(body)
         if is_replay_refused:
             self._use_up(token, verified)
         elif token.claims.get("session") is not None:
@@ -320,7 +316,7 @@ class RequestVerifier:
             raise Unauthenticated("token is for another audience", audience=printable(audiences[0]))
         return audiences
 
-    def _check_shared(self, authorization: str, method: str, body: bytes | None) -> VerifiedRequest:
+    def _check_shared(self, authorization: str, method: str) -> VerifiedRequest:
         """Check one of the writes that a token stands for, and use its place up."""
         place, _, text = authorization.removeprefix(SHARED).partition(" ")
         token = recall_token(text)
@@ -343,12 +339,10 @@ class RequestVerifier:
         verified = VerifiedRequest(
             known.caller, jti, bodies[number], known.key.key_id, audiences=audiences, may_share=True
         )
-        if body is not None:
-            verified.check_body(body)
         self._use_up(token, verified)
         return verified
 
-    def _check_sealed(self, authorization: str, method: str, body: bytes | None) -> VerifiedRequest:
+    def _check_sealed(self, authorization: str, method: str) -> VerifiedRequest:
         """Check a read that goes under a session; takes about 10 microseconds."""
         sealed = parse_sealed(authorization)
         since_ms = self._clock.monotonic_ms() - self._settings.session_ms
@@ -360,12 +354,9 @@ class RequestVerifier:
         if not kept.session.has_sealed(sealed, method):
             raise Unauthenticated("request is not as it was sealed", caller=known.caller.issuer, method=method)
         check_window(sealed.sent_ms, sealed.sent_ms + LIFETIME_MS, now_ms, self._settings.skew_ms)
-        verified = VerifiedRequest(
+        return VerifiedRequest(
             known.caller, sealed.request_id, sealed.body_digest, known.key.key_id, session=kept.session
         )
-        if body is not None:
-            verified.check_body(body)
-        return verified
 
     def _agree(self, token: Unverified, verified: VerifiedRequest, text: str) -> VerifiedRequest:
         """Have a session with an application that asks for one, unless each request must be signed here."""

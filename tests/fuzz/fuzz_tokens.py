@@ -116,7 +116,7 @@ def _check_shared(draw: Draw) -> None:
     good = f"{SHARED}{place} {forge({name: one for name, one in claims.items() if one is not None}, key('n1'))}"
     told = damaged(good.encode(), draw).decode("utf-8", "surrogateescape") if is_damaged else good
     try:
-        parties.verifier(CLOCK, known=_registry()).verify(told, method=METHOD, body=BODY, is_replay_refused=True)
+        parties.verifier(CLOCK, known=_registry()).verify(told, method=METHOD, is_replay_refused=True).check_body(BODY)
     except (Unauthenticated, Forbidden, Overloaded) as error:
         _check_error(error)
         assert (told, place, is_damaged) != (good, "1", True)
@@ -141,8 +141,8 @@ def is_refused(kind: int, token: str) -> bool:
         match kind:
             case 0:
                 parties.verifier(CLOCK, known=_registry()).verify(
-                    BEARER + token, method=METHOD, body=BODY, is_replay_refused=True
-                )
+                    BEARER + token, method=METHOD, is_replay_refused=True
+                ).check_body(BODY)
             case 1:
                 verify_response(
                     token, registry=_registry(), expected_issuer="node:n1", audience="node:n2", in_reply_to="jti",

@@ -65,9 +65,7 @@ OK: Final = Status(grpc.StatusCode.OK, "")
 class Verifier(Protocol):
     """What checks tokens: `auth.tokens.RequestVerifier`."""
 
-    def verify(
-        self, authorization: str, *, method: str, body: bytes | None, is_replay_refused: bool
-    ) -> VerifiedRequest:
+    def verify(self, authorization: str, *, method: str, is_replay_refused: bool) -> VerifiedRequest:
         """Check the `authorization` value of a call. Raises Unauthenticated, Overloaded."""
         ...
 
@@ -225,7 +223,6 @@ class _Exchange:
                 self._verified = self._pipeline.verifier.verify(
                     authorization if isinstance(authorization, str) else "",
                     method=self._method.path,
-                    body=None,
                     is_replay_refused=self._method.is_replay_refused,
                 )
         except Unauthenticated:

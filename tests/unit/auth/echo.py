@@ -51,9 +51,7 @@ class Echo:
         metadata = dict(context.invocation_metadata() or ())
         authorization = str(metadata.get("authorization", ""))
         try:
-            verified = self._verifier.verify(
-                authorization, method=method, body=None, is_replay_refused=self.is_mutating
-            )
+            verified = self._verifier.verify(authorization, method=method, is_replay_refused=self.is_mutating)
         except MeshError as error:
             self.refused.set()
             await context.abort(grpc.StatusCode.UNAUTHENTICATED, str(error))

@@ -27,7 +27,7 @@ CLAIM = st.sampled_from(["iss", "aud", "sub", "iat", "exp", "jti", "body", "typ"
 def outcome(authorization: str) -> str | MeshError:
     """Who the caller is, or why it is refused; anything else comes through."""
     try:
-        verified = verifier(StillClock()).verify(authorization, method=METHOD, body=b"", is_replay_refused=True)
+        verified = verifier(StillClock()).verify(authorization, method=METHOD, is_replay_refused=True)
     except MeshError as error:
         return error
     return verified.caller.issuer

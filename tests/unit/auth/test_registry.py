@@ -105,7 +105,7 @@ def test_key_with_an_end_is_believed_until_then_in_requests_and_tokens_of_people
         signed = TokenSigner(application_issuer("web"), signing, clock).request_token(
             audience=CLUSTER, method=METHOD, first_body=b""
         )
-        checking.verify(f"Bearer {signed.token}", method=METHOD, body=b"", is_replay_refused=False)
+        checking.verify(f"Bearer {signed.token}", method=METHOD, is_replay_refused=False)
 
     clock.now_ms = end_ms - 1
     check(old)

@@ -35,7 +35,7 @@ def ask(
     """A signed request that asks for a session: what node n2 makes of it, and its token."""
     signed = signer.request_token(audience="n2", method=METHOD, first_body=BODY, half=half)
     authorization = f"Bearer {signed.token}"
-    return checker.verify(authorization, method=METHOD, body=BODY, is_replay_refused=is_mutating), signed.token
+    return checker.verify(authorization, method=METHOD, is_replay_refused=is_mutating), signed.token
 
 
 def agree(checker: RequestVerifier, signer: TokenSigner) -> Session:
@@ -57,7 +57,9 @@ def read(
 ) -> VerifiedRequest:
     """A read sealed as `METHOD` with `BODY`, and what node n2 makes of it when it comes as something else."""
     seal, _ = session.seal_request(issuer, METHOD, BODY, now_ms=clock.wall_ms())
-    return checker.verify(seal, method=method, body=body, is_replay_refused=is_mutating)
+    verified = checker.verify(seal, method=method, is_replay_refused=is_mutating)
+    verified.check_body(body)
+    return verified
 
 
 def pair(token: str = "t", told: str = "t") -> tuple[Session, Session]:
@@ -101,7 +103,7 @@ def test_session_claim_of_any_kind_gets_a_plain_refusal(claim: object) -> None:
     now_s = clock.wall_ms() / 1000
     claims = {"iss": "app:web", "aud": "n2", "iat": now_s, "exp": now_s + 30, "jti": "j", "session": claim}
     with pytest.raises(Unauthenticated):
-        verifier(clock).verify(f"Bearer {forge(claims, key('web'))}", method=METHOD, body=BODY, is_replay_refused=False)
+        verifier(clock).verify(f"Bearer {forge(claims, key('web'))}", method=METHOD, is_replay_refused=False)
 
 
 @pytest.mark.parametrize(
@@ -110,7 +112,7 @@ def test_session_claim_of_any_kind_gets_a_plain_refusal(claim: object) -> None:
 )
 def test_seal_that_is_none_gets_a_plain_refusal(text: str) -> None:
     with pytest.raises(Unauthenticated):
-        verifier(StillClock()).verify(f"Session {text}", method=METHOD, body=BODY, is_replay_refused=False)
+        verifier(StillClock()).verify(f"Session {text}", method=METHOD, is_replay_refused=False)
 
 
 def test_read_in_a_session_is_the_applications() -> None:
@@ -194,7 +196,7 @@ def test_no_session_stands_in_the_way_of_a_key_or_of_another_session() -> None:
     claims = {"iss": "app:web", "aud": "n2", "iat": now_s, "exp": now_s + 30, "jti": key("web").key_id}
     token = forge(claims | {"session": Half().public}, key("stolen"))
     for _ in range(2):
-        assert checker.verify(f"Bearer {token}", method=METHOD, body=BODY, is_replay_refused=False).half
+        assert checker.verify(f"Bearer {token}", method=METHOD, is_replay_refused=False).half
     assert ask(checker, signer, Half(), is_mutating=True)[0].caller.name == "web"
     assert read(checker, clock, session).caller.name == "web"
 

@@ -18,7 +18,10 @@ def shared(clock: StillClock, signer: str = "web", **changes) -> str:
 
 
 def check(checker, authorization: str, body: bytes | None = BODIES[0], *, is_write: bool = True):
-    return checker.verify(authorization, method=METHOD, body=body, is_replay_refused=is_write)
+    verified = checker.verify(authorization, method=METHOD, is_replay_refused=is_write)
+    if body is not None:
+        verified.check_body(body)
+    return verified
 
 
 def test_each_place_is_good_once() -> None:
@@ -36,7 +39,7 @@ def test_a_place_is_good_for_its_own_message_alone() -> None:
     checker, token = verifier(clock), shared(clock)
     with pytest.raises(Unauthenticated, match="not the one that was signed"):
         check(checker, f"Shared 1 {token}")
-    streamed = check(checker, f"Shared 1 {token}", None)
+    streamed = check(checker, f"Shared 2 {token}", None)
     with pytest.raises(Unauthenticated, match="not the one that was signed"):
         streamed.check_body(BODIES[0])
 

@@ -33,7 +33,10 @@ SKEW_MS = 120_000
 def check(
     checker: RequestVerifier, token: str, *, method: str = METHOD, body: bytes | None = BODY, is_mutating: bool = False
 ) -> VerifiedRequest:
-    return checker.verify(f"Bearer {token}", method=method, body=body, is_replay_refused=is_mutating)
+    verified = checker.verify(f"Bearer {token}", method=method, is_replay_refused=is_mutating)
+    if body is not None:
+        verified.check_body(body)
+    return verified
 
 
 def claims_of(clock: StillClock, **changes: Any) -> dict[str, Any]:
@@ -123,7 +126,7 @@ def test_each_token_has_an_id_of_its_own() -> None:
 )
 def test_request_without_bearer_token_is_refused(authorization: str, reason: str) -> None:
     with pytest.raises(Unauthenticated, match=reason):
-        verifier(StillClock()).verify(authorization, method=METHOD, body=BODY, is_replay_refused=False)
+        verifier(StillClock()).verify(authorization, method=METHOD, is_replay_refused=False)
 
 
 @pytest.mark.parametrize(
@@ -294,13 +297,16 @@ def test_token_of_a_reading_call_may_be_repeated() -> None:
     assert check(checker, signed.token) == check(checker, signed.token)
 
 
-def test_refused_request_does_not_use_its_token_up() -> None:
+def test_a_token_is_used_up_when_it_is_believed_whatever_message_follows() -> None:
     clock = StillClock()
     checker = verifier(clock)
-    signed = application_signer("web", clock).request_token(audience="n2", method=METHOD, first_body=BODY)
-    with pytest.raises(Unauthenticated, match="not the one"):
+    signed = node_signer("n1", clock).request_token(audience="n2", method=METHOD, first_body=BODY)
+    with pytest.raises(Unauthenticated, match="another method"):
+        check(checker, signed.token, method="/other", is_mutating=True)
+    with pytest.raises(Unauthenticated, match="not the one that was signed"):
         check(checker, signed.token, body=b"other", is_mutating=True)
-    check(checker, signed.token, is_mutating=True)
+    with pytest.raises(Unauthenticated, match="used before"):
+        check(checker, signed.token, is_mutating=True)
 
 
 def test_token_from_before_the_process_began_may_read_but_not_write() -> None:

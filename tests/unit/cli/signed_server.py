@@ -134,7 +134,8 @@ class _Handler(grpc.GenericRpcHandler):
         metadata = dict(context.invocation_metadata() or ())
         authorization = str(metadata.get(AUTHORIZATION, ""))
         try:
-            verified = self._verifier.verify(authorization, method=method, body=body, is_replay_refused=True)
+            verified = self._verifier.verify(authorization, method=method, is_replay_refused=True)
+            verified.check_body(body)
         except MeshError as error:
             status = status_of(error)
             await context.abort(status.code, status.detail, status.trailing)

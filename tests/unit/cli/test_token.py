@@ -49,19 +49,20 @@ def test_a_token_for_one_method_is_believed_for_it_alone(scene: Scene, spelling:
     assert result.exit_code == 0, result.output
     verifier = scene.verifier(scene.cluster_id)
     authorization = BEARER + result.stdout.splitlines()[-1]
-    verified = verifier.verify(authorization, method=METHOD, body=b"any", is_replay_refused=True)
+    verified = verifier.verify(authorization, method=METHOD, is_replay_refused=True)
+    verified.check_body(b"any")
     assert (verified.caller.name, verified.caller.role) == ("operator", Role.ADMINISTRATOR)
     with pytest.raises(Unauthenticated, match="another method"):
-        verifier.verify(authorization, method="/mesh.v1.RefService/UpdateRefs", body=b"", is_replay_refused=True)
+        verifier.verify(authorization, method="/mesh.v1.RefService/UpdateRefs", is_replay_refused=True)
 
 
 def test_a_token_without_a_method_is_good_for_any(scene: Scene) -> None:
     result = run_cli("token", "create", "--data", scene.layout.data, "--audience", "n2")
     assert len(result.stdout.splitlines()) == 1
     assert "any method of n2" in result.stderr
-    scene.verifier("n2").verify(BEARER + result.stdout.strip(), method=METHOD, body=None, is_replay_refused=False)
+    scene.verifier("n2").verify(BEARER + result.stdout.strip(), method=METHOD, is_replay_refused=False)
     with pytest.raises(Unauthenticated, match="another audience"):
-        scene.verifier("n1").verify(BEARER + result.stdout.strip(), method=METHOD, body=None, is_replay_refused=False)
+        scene.verifier("n1").verify(BEARER + result.stdout.strip(), method=METHOD, is_replay_refused=False)
 
 
 @pytest.mark.parametrize(("scope", "may_write"), [("read", False), ("write", True)])

@@ -56,7 +56,8 @@ def request(**more: Any) -> dict[str, Any]:
 
 def test_a_signed_request_is_believed() -> None:
     authorization = f"Bearer {sign(request())}"
-    verified = verifier(CLOCK).verify(authorization, method=METHOD, body=BODY, is_replay_refused=True)
+    verified = verifier(CLOCK).verify(authorization, method=METHOD, is_replay_refused=True)
+    verified.check_body(BODY)
     assert verified.caller.issuer == "app:web"
 
 
@@ -77,14 +78,15 @@ def test_an_answer_says_all_that_is_checked() -> None:
 def test_a_session_is_agreed_on_and_seals_reads_and_answers() -> None:
     node, half = verifier(CLOCK), X25519PrivateKey.generate()
     token = sign(request(session=encode(half.public_key().public_bytes_raw())))
-    session = node.verify(f"Bearer {token}", method=METHOD, body=BODY, is_replay_refused=False).half
+    session = node.verify(f"Bearer {token}", method=METHOD, is_replay_refused=False).half
     shared = half.exchange(X25519PublicKey.from_public_bytes(decode(session)))
     purpose = b"meshnode session 1" + sha256(token.encode()).digest() + session.encode()
     keys = HKDF(hashes.SHA256(), 64, salt=None, info=purpose).derive(shared)
 
     text = f"app:web {session} {CLOCK.wall_ms()} {'2' * 22} {digest(BODY)}"
     seal = hmac.digest(keys[:32], f"{METHOD} {text}".encode(), "sha256").hex()
-    sealed = node.verify(f"Session {text} {seal}", method=METHOD, body=BODY, is_replay_refused=False)
+    sealed = node.verify(f"Session {text} {seal}", method=METHOD, is_replay_refused=False)
+    sealed.check_body(BODY)
     assert sealed.session is not None
     answer = f"{'2' * 22} 1 {digest(ANSWER)} {digest(ANSWER)}"
     expected = hmac.digest(keys[32:], answer.encode(), "sha256").hex()
