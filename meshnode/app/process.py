@@ -25,7 +25,6 @@ from meshnode.app.huge_pages import use_huge_pages
 from meshnode.app.identity import wait_for_identity
 from meshnode.app.node import RunningNode
 from meshnode.app.notify import READY, STOPPING, notify
-from meshnode.app.open_files import allow_open_files
 from meshnode.auth.private_directory import find_exposure
 from meshnode.base.background import readers_pool
 from meshnode.base.errors import CatalogUnavailable, MeshError
@@ -35,6 +34,7 @@ from meshnode.catalog.open import open_catalog
 from meshnode.config import Loaded, with_absolute_paths
 from meshnode.config.checks import CannotListen
 from meshnode.config.live import LiveSettings
+from meshnode.open_files import allow_open_files
 from meshnode.telemetry.logs import configure_logging, flush_log
 
 log = logging.getLogger("meshnode.app")

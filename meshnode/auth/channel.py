@@ -32,6 +32,7 @@ from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.stream import SignedStream
 from meshnode.auth.tokens import MessageTrace, TokenSigner
 from meshnode.base.errors import InvalidRequest
+from meshnode.open_files import connections_max
 from meshnode.ports import Clock
 
 __all__ = ["HEALTH", "MESSAGE_BYTES_MAX", "CallFailed", "SignedChannel", "SignedStream", "server_options"]
@@ -44,6 +45,9 @@ KEEPALIVE_MS: Final = 5_000
 
 KEEPALIVE_TIMEOUT_MS: Final = 3_000
 """How long the other machine may leave bytes unacknowledged before the connection is given up. For a process that hangs: `auth/silence.py`."""
+
+HANDSHAKE_MS: Final = 20_000
+"""How long a server waits for a new connection's first words, TLS included."""
 
 BULK_BYTES_MIN: Final = 512 << 10
 """A request of this length goes with the streams."""
@@ -65,6 +69,10 @@ def server_options() -> list[tuple[str, int]]:
         ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
         ("grpc.so_reuseport", 0),
         ("grpc.http2.min_ping_interval_without_data_ms", KEEPALIVE_MS // 2),
+        ("grpc.max_allowed_incoming_connections", connections_max()),
+        ("grpc.server_handshake_timeout_ms", HANDSHAKE_MS),
+        # Else the connection of a machine that vanished between two calls would keep its place for ever.
+        ("grpc.keepalive_permit_without_calls", 1),
         ("grpc.keepalive_time_ms", 4 * KEEPALIVE_MS),
         ("grpc.keepalive_timeout_ms", KEEPALIVE_TIMEOUT_MS),
         ("grpc.http2.max_pings_without_data", 0),

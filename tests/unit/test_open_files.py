@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from meshnode.app.open_files import allow_open_files
+from meshnode.open_files import allow_open_files, connections_max
 
 
 @pytest.mark.parametrize(
@@ -32,3 +32,9 @@ def test_a_server_that_may_not_raise_it_goes_on_and_says_so(monkeypatch, caplog,
     monkeypatch.setattr(resource, "setrlimit", Mock(side_effect=error))
     allow_open_files()
     assert [(record.message, record.limit) for record in caplog.records] == [("few_open_files", 1_024)]
+
+
+@pytest.mark.parametrize(("limit", "each"), [(1_024, 384), (65_536, 24_576), (1 << 30, 24_576)])
+def test_both_ports_together_leave_files_to_the_disk(monkeypatch, limit, each):
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (limit, limit))
+    assert connections_max() == each

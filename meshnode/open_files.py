@@ -16,7 +16,7 @@ log = logging.getLogger("meshnode.app")
 WANTED: Final = 65_536
 """Not all that the hard limit gives, which may be a billion: hooks inherit it, and some programs close each number in turn."""
 NEEDED: Final = 8_192
-"""Twice the requests that the HTTP server has at once."""
+"""Gives each port three times the requests that the HTTP server serves at once."""
 
 
 def allow_open_files() -> None:
@@ -28,3 +28,8 @@ def allow_open_files() -> None:
             soft = allowed
     if soft < NEEDED:
         log.warning("few_open_files", extra={"limit": soft, "advice": f"start it with a limit (nofile) of {WANTED}"})
+
+
+def connections_max() -> int:
+    """How many each of the two ports may have: together they leave a quarter of the files to the disk and to git."""
+    return min(resource.getrlimit(resource.RLIMIT_NOFILE)[0], WANTED) * 3 // 8
