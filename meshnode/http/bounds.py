@@ -14,6 +14,8 @@ class HttpBounds:
 
     idle_ms: int = 120_000
     """How long a client may neither send nor take a byte while it is its turn; git sends keep-alives every 5 s."""
+    unread_ms: int = 300_000
+    """The same where no request watches it: for the end of an answer, and for pages."""
     header_ms: int = 60_000
     """How long a connection may take for a request's header, and how long it may rest between two requests."""
     ahead_ms: int = 1_000
@@ -36,8 +38,14 @@ class HttpBounds:
     """Longest time for which a refused request's body is read away."""
     requests_max: int = 1_024
     """Requests that are served at once on this node, as `base/fairness.py` counts; each costs at most a few pieces of memory."""
-    arrivals_max: int = 4_096
-    """The same with those whose token is being looked at, or that are being refused."""
+    connections_max: int = 4_096
+    """Open at once, where the limit of open files allows it. With TLS each costs 50 KB."""
+    light_bytes: int = 16 << 10
+    """What a connection may bring before its request is let in, and not count in `spare_bytes_max`."""
+    spare_bytes_max: int = 64 << 20
+    """What the others may have brought together (`http/connections.py`)."""
+    grace_ms: int = 1_000
+    """How long a connection has to be let in before it may be closed for others."""
     refusal_ms: int = 500
     """How long a request for which there is no room waits for its refusal: clients that come back at once would keep the node busy refusing."""
     start_ms: int = 10_000

@@ -33,6 +33,7 @@ from meshnode.engine.write.shared_rounds import SMALL_BYTES_MAX
 from meshnode.git.protocol.fetch_request import is_listing
 from meshnode.http.access_log import CLIENT_GONE, SERVER_LABEL, AccessLine
 from meshnode.http.bounds import HttpBounds
+from meshnode.http.connections import connection_of
 from meshnode.http.identity import REALM, Gate, is_from_elsewhere
 from meshnode.http.reply import ReplyWriter
 from meshnode.http.request_body import RequestBody
@@ -109,6 +110,7 @@ class GitRequests:
         visitor = await self._gate.admit(
             authorization, target.name, target.service, is_from_elsewhere=is_from_elsewhere(request)
         )
+        connection_of(request).begin_work()
         line.actor = notes_here().actor = visitor.name
         wanted = TransportRequest(
             name=target.name,
@@ -120,7 +122,7 @@ class GitRequests:
         )
         if not self._served.enter(wanted.actor, self._bounds.requests_max):
             await asyncio.sleep(self._bounds.refusal_ms / 1_000)
-            raise too_many_requests()
+            raise Overloaded("too many requests at once", limit=NODE_LIMIT, retry_after_ms=RETRY_AFTER_MS)
         try:
             if target.step is Step.ADVERTISE:
                 async with _Within(self._config.limits.fetch_ms_max):
@@ -189,11 +191,6 @@ class GitRequests:
 
 async def _turns_out_listing(body: RequestBody, size: int | None) -> bool:
     return (size or 0) <= SMALL_BYTES_MAX and await body.turns_out_short(SMALL_BYTES_MAX) and is_listing(body.ahead)
-
-
-def too_many_requests() -> Overloaded:
-    """What a request is told for which the node has no room."""
-    return Overloaded("too many requests at once", limit=NODE_LIMIT, retry_after_ms=RETRY_AFTER_MS)
 
 
 class _Exchange:

@@ -29,9 +29,10 @@ from meshnode.config import Config
 from meshnode.config.checks import CannotListen, is_loopback, parse_address
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.http.bounds import HttpBounds
-from meshnode.http.git_requests import GitRequests, too_many_requests
+from meshnode.http.connections import Connections, connection_of
+from meshnode.http.git_requests import GitRequests
 from meshnode.http.identity import REALM, Gate, TokenVerifier, find_no_keys, is_by_proxy
-from meshnode.http.listening import listen, stop_listening
+from meshnode.http.listening import Listener
 from meshnode.http.machine_pages import METHODS, MachinePages
 from meshnode.http.reply import ReplyWriter, pending_bytes
 from meshnode.http.status import Refused, answer_of
@@ -93,7 +94,9 @@ class HttpServer:
             bounds=self._bounds,
         )
         self._runner: web.ServerRunner | None = None
-        self._listening: list[asyncio.Server] = []
+        self._metrics = metrics
+        self._listener: Listener
+        self._connections: Connections
         self._tasks: set[asyncio.Task[Any]] = set()
         self._idle = asyncio.Event()
         self._idle.set()
@@ -119,29 +122,31 @@ class HttpServer:
 
     async def start(self) -> None:
         """Listen and serve. Raises CannotListen."""
-        server = web.Server(
-            self._dispatch,
-            handler_cancellation=True,
-            keepalive_timeout=self._bounds.header_ms / 1_000,
-            lingering_time=0,  # reply.py reads refused bodies away itself, within a bound of bytes too
-            read_bufsize=self._bounds.piece_bytes,
-            auto_decompress=False,  # request_body.py does it, within bounds
-            max_line_size=_HEADER_LINE_BYTES,
-            max_field_size=_HEADER_LINE_BYTES,
-            max_headers=_HEADERS_MAX,
-            access_log=None,
-            logger=_CONNECTION_LOGGER,
+        server = web.Server(self._dispatch, handler_cancellation=True)
+        options = {
+            "keepalive_timeout": self._bounds.header_ms / 1_000,
+            "lingering_time": 0,  # reply.py reads refused bodies away itself, within a bound of bytes too
+            "read_bufsize": self._bounds.piece_bytes,
+            "auto_decompress": False,  # request_body.py does it, within bounds
+            "max_line_size": _HEADER_LINE_BYTES,
+            "max_field_size": _HEADER_LINE_BYTES,
+            "max_headers": _HEADERS_MAX,
+            "access_log": None,
+            "logger": _CONNECTION_LOGGER,
+        }
+        self._connections = Connections(
+            server, options, bounds=self._bounds, tls=self._tls, count_refused=self._metrics.count_refused
         )
+        self._listener = Listener(self._connections.make_room, self._connections.take)
         runner = web.ServerRunner(server, shutdown_timeout=self._bounds.close_ms / 1_000)
         await runner.setup()
         try:
-            self._listening = await listen(server, self._host, self._port, self._tls)
+            self._port = await self._listener.listen(self._host, self._port, unread_ms=self._bounds.unread_ms)
         except OSError as error:
             await runner.cleanup()
             raise CannotListen(
                 "cannot listen for http", address=f"{self._host}:{self._port}", cause=error.strerror
             ) from error
-        self._port = int(self._listening[0].sockets[0].getsockname()[1])
         self._runner = runner
 
     async def stop(self, drain_ms: int) -> None:
@@ -152,7 +157,9 @@ class HttpServer:
         self._is_stopping = True
         try:
             ends_at = asyncio.get_running_loop().time() + drain_ms / 1_000
-            await stop_listening(self._listening)
+            self._listener.stop()
+            if self._connections.has_newcomers:
+                self._answered_at = asyncio.get_running_loop().time()
             if await self._is_quiet_by(ends_at):
                 await _until_taken(runner, ends_at)
             else:
@@ -160,6 +167,7 @@ class HttpServer:
                     task.cancel()
                 await self._is_idle_within(self._bounds.close_ms)
         finally:
+            await self._connections.end_handshakes()
             await runner.cleanup()
 
     async def _is_quiet_by(self, ends_at: float) -> bool:
@@ -187,6 +195,7 @@ class HttpServer:
         try:
             return await self._answer(request)
         finally:
+            self._connections.rest(connection_of(request))
             self._tasks.discard(task)
             if not self._tasks:
                 self._idle.set()
@@ -197,6 +206,8 @@ class HttpServer:
         if request.method in METHODS:
             page = await self._pages.answer(path, is_stopping=self._is_stopping)
             if page is not None:
+                if self._connections.is_last(connection_of(request), is_spare=True):
+                    page.force_close()
                 return page
         try:
             return await self._answer_git(request)
@@ -205,10 +216,11 @@ class HttpServer:
 
     async def _answer_git(self, request: web.BaseRequest) -> web.StreamResponse:
         is_beginning = request.method != "POST"
-        if not (self._was_ready or is_beginning or self._is_overrun()):
+        if not (self._was_ready or is_beginning):
             await self._wait_for_start()
         refusal = self._refusal(request, is_beginning=is_beginning)
-        writer = ReplyWriter(request, own=self._own, bounds=self._bounds, is_last=self._is_stopping)
+        is_last = self._is_stopping or self._connections.is_last(connection_of(request), is_spare=False)
+        writer = ReplyWriter(request, own=self._own, bounds=self._bounds, is_last=is_last)
         if refusal is None:
             self._serving += 1
             try:
@@ -237,10 +249,7 @@ class HttpServer:
             return Draining("this node starts; ask another one")
         elif self._activity.is_draining() and (is_beginning or self._is_late(request)):
             return Draining("this node is out of service; ask another one")
-        return too_many_requests() if self._is_overrun() else None
-
-    def _is_overrun(self) -> bool:
-        return len(self._tasks) > self._bounds.arrivals_max
+        return None
 
     def _is_late(self, request: web.BaseRequest) -> bool:
         """Whether a POST to a draining node follows no answer of before, as rounds of a fetch and the pack of a push do.

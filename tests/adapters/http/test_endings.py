@@ -224,13 +224,6 @@ async def test_a_full_node_refuses_requests_at_the_door() -> None:
     assert "retry-after" in refused.headers
 
 
-async def test_requests_that_are_not_looked_at_yet_have_a_limit_too() -> None:
-    async with serving(FakeTransport(hold), bounds=HttpBounds(arrivals_max=1)) as server, wire(server) as first:
-        await first.send(post(FETCH, 4), b"0000")
-        await first.head()
-        assert (await ask(server, get(REFS, Authorization="Bearer unknown"))).status == 503
-
-
 async def test_a_flood_that_fills_the_node_leaves_room_to_somebody_else() -> None:
     bounds = HttpBounds(requests_max=4, refusal_ms=0)
     async with serving(FakeTransport(hold), bounds=bounds) as server, AsyncExitStack() as flood:

@@ -7,8 +7,11 @@ import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
+from functools import wraps
 from pathlib import Path
 from typing import Final, TypeVar
+
+import uvloop
 
 from meshnode.base.errors import Unauthenticated
 from meshnode.base.ids import Generation, NodeId, RepositoryName
@@ -290,6 +293,16 @@ async def wire(server: HttpServer) -> AsyncIterator[Wire]:
         writer.close()
         with suppress(ConnectionError):
             await writer.wait_closed()
+
+
+def on_uvloop(test):
+    """Run a test on the loop that nodes run."""
+
+    @wraps(test)
+    def run(**arguments):
+        uvloop.run(test(**arguments))
+
+    return run
 
 
 async def within(awaitable: Awaitable[T]) -> T:
