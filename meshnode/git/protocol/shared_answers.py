@@ -118,6 +118,7 @@ class SharedAnswers:
             answer.readers -= 1
             if not answer.readers:
                 self._read_out.discard(answer)
+                answer.close_if_unused()
                 if not answer.is_whole:
                     self._forget(key, answer)
                     await answer.stop()
@@ -167,7 +168,9 @@ class SharedAnswers:
             return
         del self._answers[key]
         if answer.timer is not None:
-            answer.timer.cancel()  # it would keep the file
+            answer.timer.cancel()
+        answer.is_forgotten = True
+        answer.close_if_unused()
         if answer.readers:
             self._read_out.add(answer)
 
@@ -182,6 +185,7 @@ class _Answer:
         """Ends the time for which the answer is kept."""
         self._expected_bytes = size_bytes
         self.is_whole = False
+        self.is_forgotten = False
         self._store = _Store(open_file)
         self._is_over = False
         self._grown = asyncio.Event()
@@ -224,6 +228,11 @@ class _Answer:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
 
+    def close_if_unused(self) -> None:
+        """Give the disk's room back. An exception's frames may hold this object for days."""
+        if self.is_forgotten and self._is_over and not self.readers:
+            self._store.close()
+
     async def _make(self, maker: Maker, on_end: Callable[[_Answer], None]) -> None:
         try:
             async with contextlib.aclosing(maker.chunks()) as chunks:
@@ -234,6 +243,7 @@ class _Answer:
         finally:
             self._is_over = True
             on_end(self)
+            self.close_if_unused()
             self._wake()
 
     def _wake(self) -> None:
@@ -251,9 +261,15 @@ class _Store:
         self._small = bytearray()
         self._file: int | None = None
 
-    def __del__(self) -> None:
-        if self._file is not None:
-            os.close(self._file)
+    def close(self) -> None:
+        """Keep nothing. Idempotent."""
+        self._small.clear()
+        file, self._file = self._file, None
+        if file is not None:
+            with contextlib.suppress(OSError):  # of a write that nobody needs any more
+                os.close(file)
+
+    __del__ = close
 
     async def write(self, data: bytes) -> None:
         """Append. Raises Overloaded where the disk is full."""

@@ -306,3 +306,27 @@ def test_the_packs_of_a_fork_are_its_parents_too(tmp_path: Path) -> None:
     assert packs_bytes(fork) == 110
     with contextlib.suppress(FileNotFoundError):
         assert packs_bytes(tmp_path / "none") == 0
+
+
+@pytest.mark.parametrize("end", ["left", "failed", "replaced"])
+async def test_the_file_goes_with_its_last_reader_whoever_keeps_an_error(tmp_path, end):
+    def open_file(directory):
+        return os.open(directory / "answer", os.O_RDWR | os.O_CREAT)
+
+    def is_open():
+        return any(os.path.realpath(one) == str(tmp_path / "answer") for one in Path("/proc/self/fd").iterdir())
+
+    site = Site(tmp_path, open_file=open_file)
+    making = Making(bytes(SMALL_BYTES + 1), b"end", error=Corrupt("bad") if end == "failed" else None)
+    reader = site.ask(making)
+    await anext(reader)
+    assert is_open()
+    if end != "left":
+        making.may_go_on.set()
+    if end == "replaced":
+        await whole(site.ask(making))
+    with pytest.raises((Corrupt, ConnectionError)) as kept:
+        await (whole(reader) if end == "failed" else reader.athrow(ConnectionError()))
+    await whole(site.ask(Making(b"newer"), snapshot=object()))
+    assert not is_open()
+    assert kept.value.__traceback__
