@@ -346,7 +346,12 @@ class _Exchange:
         else:
             if self._method.is_streaming and not self.messages.was_read:
                 await self._pipeline.first_messages.drop(self.caller, self.messages.read)
-            await self._context.abort(status.code, status.detail, tuple(trailing))
+            try:
+                await self._context.abort(status.code, status.detail, tuple(trailing))
+            except grpc.aio.AbortError as error:
+                # gRPC keeps it in a cycle, with the frames that it passes, and those have the request.
+                asyncio.get_running_loop().call_soon(error.with_traceback, None)
+                raise
 
     async def _share(self, verified: VerifiedRequest) -> str | None:
         """One token for this OK and others; None where it is to have its own. What nodes alone ask comes in batches already."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import weakref
 from collections import Counter
 
@@ -118,3 +119,13 @@ async def test_strangers_who_stall_give_their_turns_back_and_no_read_is_cancelle
     message.set_result(b"late")
     monkeypatch.undo()
     assert await messages.take(None, lambda: message) == b"late"
+
+
+async def test_a_refused_call_lets_go_of_its_message_without_a_collection(reads):
+    gc.disable()
+    try:
+        async with Site().serving() as site, site.raw() as channel:
+            assert await channel.unary_unary(JOIN)(bytes(1 << 20)).code() is StatusCode.RESOURCE_EXHAUSTED
+            await until(lambda: reads[0]() is None)
+    finally:
+        gc.enable()
