@@ -20,6 +20,7 @@ from typing import Any, Final
 import uvloop
 
 from meshnode import __version__
+from meshnode.app.garbage import keep_small
 from meshnode.app.grpc_wakeups import take_wakeups_at_once
 from meshnode.app.huge_pages import use_huge_pages
 from meshnode.app.identity import wait_for_identity
@@ -52,7 +53,7 @@ SWITCH_INTERVAL_S: Final = 0.0005
 loop is busy: at Python's 5 ms, a call that takes 0.3 ms took 19 ms (measured)."""
 GARBAGE_AFTER: Final = (20_000, 20, 10)
 """Objects that outlive their making before Python looks for cycles among the youngest, and how many looks make one at the
-older ones. At its 700 a listing of 8,000 entries sets off a dozen looks. Cycles are few: exceptions and their frames."""
+older ones. At its 700 a listing of 8,000 entries sets off a dozen looks. Cycles are few: exceptions and their frames (`app/garbage.py`)."""
 HEAP_BLOCK_BYTES: Final = 4 << 20
 """Larger than any message of a stream; each heap may keep twice as much that is free."""
 SETTLED_S: Final = 5.0
@@ -80,7 +81,12 @@ def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
         sys.set_asyncgen_hooks(firstiter=None)
         asyncio.get_running_loop().set_default_executor(ThreadPool("asyncio"))
         readers_pool()
-        return await serve()
+        collecting = asyncio.create_task(keep_small(), name="garbage")
+        try:
+            return await serve()
+        finally:
+            collecting.cancel()
+            await asyncio.wait([collecting])
 
     try:
         return asyncio.Runner(loop_factory=uvloop.new_event_loop).run(run())
