@@ -41,6 +41,9 @@ CONTINUE_KEY: Final = "mesh-continue"
 """Initial metadata: the node wants the rest of the request. Until then a caller keeps the body to itself, so that
 the same request can go to another node."""
 
+LARGE_BYTES: Final = 16 << 10
+"""After such a message the next is worth three more turns of the loop (`_read_to_its_end`)."""
+
 
 class SignedStream:
     """An async iterator over the answer's messages. For one reader."""
@@ -154,6 +157,8 @@ class SignedStream:
             # The status of a short answer comes with its message, and gRPC tells it once all messages were taken.
             # Where it is known, `read` asks for no further message: the answer to that takes 50 us more.
             await asyncio.sleep(0)
+        elif len(self._response.last or b"") >= LARGE_BYTES:
+            return await _read_to_its_end(call)
         return await call.read()
 
     async def aclose(self) -> None:
@@ -276,3 +281,18 @@ class SignedStream:
             self._feeder.cancel()
             await asyncio.wait([self._feeder])
         await close(self._messages)
+
+
+async def _read_to_its_end(call: grpc.aio.StreamStreamCall[Any, Any] | grpc.aio.UnaryStreamCall[Any, Any]) -> object:
+    """As `call.read`, but a cancelled reader ends the call and not the read: `grpc.aio` would never free a message that has come.
+
+    Source: `execute_batch` in grpc/_cython/_cygrpc/aio/callback_common.pyx.pxi.
+    """
+    reading = asyncio.ensure_future(call.read())
+    try:
+        await asyncio.wait([reading])
+    except asyncio.CancelledError:
+        call.cancel()
+        await asyncio.gather(reading, return_exceptions=True)
+        raise
+    return reading.result()

@@ -10,6 +10,7 @@ import grpc
 import pytest
 
 from meshnode.auth.channel import CallFailed, SignedStream
+from meshnode.auth.stream import LARGE_BYTES
 from meshnode.base.errors import InvalidRequest
 from tests.unit.auth.echo import Echo, channel_to, running
 
@@ -280,3 +281,25 @@ async def test_reader_that_is_slow_holds_the_source_back() -> None:
                 await asyncio.sleep(0.1)
             assert drawn < 200
             assert len(await collect(stream)) == 200
+
+
+async def test_a_reader_who_leaves_amid_large_messages_ends_the_call_and_not_its_read() -> None:
+    source, began, cancelled = Source(*[bytes(LARGE_BYTES)] * 2, then=asyncio.Event()), asyncio.Event(), []
+    async with running(Echo()) as target, channel_to(target) as channel:
+        stream = channel.stream("/echo/Echo", source.messages(), timeout_ms=SOON_MS)
+        assert await anext(stream) == await anext(stream)
+        read = stream._call.read
+
+        async def watched():
+            began.set()
+            try:
+                return await read()
+            finally:
+                cancelled.append(asyncio.current_task().cancelling())
+
+        stream._call.read = watched
+        reader = asyncio.create_task(collect(stream))
+        await began.wait()
+        reader.cancel()
+        await asyncio.wait([reader])
+        assert (reader.cancelled(), stream._call.cancelled(), source.is_closed, cancelled) == (True, True, True, [0])
