@@ -57,7 +57,7 @@ class FirstMessages:
             self._awaited.leave(caller.issuer)
 
     async def drop(self, caller: Caller | None, read: Read) -> None:
-        """That of a stream which is refused: a client of grpc.aio whose write is cut off reports the cut, not the refusal."""
+        """That of a call which is refused: a client of grpc.aio whose write is cut off reports the cut, not the refusal."""
         with suppress(Overloaded, DeadlineExceeded):
             await (self._refused.read(read, MOMENT_MS) if caller is None else _within(_whole(read), MOMENT_MS))
 

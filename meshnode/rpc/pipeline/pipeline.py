@@ -344,7 +344,7 @@ class _Exchange:
         if status is OK:
             self._context.set_trailing_metadata(tuple(trailing))
         else:
-            if self._method.is_streaming and not self.messages.was_read:
+            if not self.messages.was_read:
                 await self._pipeline.first_messages.drop(self.caller, self.messages.read)
             try:
                 await self._context.abort(status.code, status.detail, tuple(trailing))

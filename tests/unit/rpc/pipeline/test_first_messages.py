@@ -80,7 +80,8 @@ async def test_late_messages_of_one_caller_leave_room_to_another_and_are_served(
         assert await reader.channel.unary(GET, BODY, timeout_ms=60_000)
 
 
-async def test_a_strangers_message_is_not_read_for_a_unary_refusal(reads):
+async def test_a_stranger_beyond_the_line_is_refused_unread(reads, monkeypatch):
+    monkeypatch.setattr(first_messages, "REFUSED_STRANGERS_MAX", 0)
     async with Site().serving() as site, site.raw() as channel:
         assert await channel.unary_unary(GET)(bytes(6 << 20)).code() is StatusCode.UNAUTHENTICATED
     assert not reads
