@@ -29,7 +29,7 @@ STRANGERS_MAX: Final = 128
 REFUSED_STRANGERS_MAX: Final = 32
 STRANGER_MS: Final = 10_000
 STRANGER_BYTES_MAX: Final = 64 << 10
-"""A join has some 3 KB."""
+"""Checked when the message has come."""
 MOMENT_MS: Final = 300
 """How long a stranger waits for a turn, and a refusal for the message: that is sent together with the headers."""
 

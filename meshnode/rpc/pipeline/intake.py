@@ -23,7 +23,7 @@ LANES_MAX: Final = 16
 """Calls of one method that begin in one turn."""
 CALLS_MAX: Final = 8_192
 """Calls that are let in before a token was looked at; the rest is refused without reading a body. What `admission.py` and
-`first_messages.py` allow all others leaves room to nodes."""
+`first_messages.py` allow all others leaves room to nodes; calls that wait in `key_search.py` count only here."""
 
 _CORE: Final[Any] = import_module("grpc._cython.cygrpc")
 
