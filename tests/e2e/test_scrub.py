@@ -320,18 +320,25 @@ def damage_an_id_in_the_index(replica: Path, work: Path) -> None:
     ],
 )
 def test_a_push_is_not_blamed_for_its_leaders_damage(asked: Cluster, work: Path, harm, more_bytes: int) -> None:
-    name, picture = f"scrub/{harm.__name__}-{more_bytes}", Random(1).randbytes(600_000)
-    leader = leader_of(asked, name)
+    picture = Random(1).randbytes(600_000)
     (work / "picture").write_bytes(picture)
     git("add", ".", cwd=work)
-    push(asked, name, work, "picture")
+    for number in range(20):  # a node that has just failed, or lags, is not asked to lead, and nothing meets its damage
+        name = f"scrub/{harm.__name__}-{more_bytes}-{number}"
+        leader = leader_of(asked, name)
+        push(asked, name, work, "picture")
+        replica = asked.replica_path(leader, name)
+        harm(replica, work)
+        (work / "picture").write_bytes(picture + b"sent as a delta")
+        (work / "other").write_bytes(Random(2).randbytes(more_bytes))
+        git("add", ".", cwd=work)
+        git("commit", "--quiet", "-m", "retouched", cwd=work)
+        git("push", "--quiet", asked.url(leader, name), "main", cwd=work)
+        assert list_refs(asked.url(1, name))["refs/heads/main"] == git("rev-parse", "HEAD", cwd=work).stdout.strip()
+        if any('"push_refused"' in line and f'"{name}"' in line for line in asked.log(leader).splitlines()):
+            break
+        git("reset", "--quiet", "--hard", "HEAD~", cwd=work)
+    else:
+        pytest.fail("no leader has met its damage")
     damaged = asked.node_path(leader) / "damaged"
-    before = set(damaged.iterdir())
-    harm(asked.replica_path(leader, name), work)
-    (work / "picture").write_bytes(picture + b"sent as a delta")
-    (work / "other").write_bytes(Random(2).randbytes(more_bytes))
-    git("add", ".", cwd=work)
-    git("commit", "--quiet", "-m", "retouched", cwd=work)
-    git("push", "--quiet", asked.url(leader, name), "main", cwd=work)
-    assert list_refs(asked.url(1, name))["refs/heads/main"] == git("rev-parse", "HEAD", cwd=work).stdout.strip()
-    wait_until(lambda: set(damaged.iterdir()) - before, deadline_s=30, what="the damaged copy is set aside")
+    wait_until(lambda: any(damaged.glob(f"*{replica.name}*")), deadline_s=30, what="the damaged copy is set aside")
