@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from typing import Final
 
 from meshnode.base.errors import CatalogUnavailable
@@ -25,19 +26,21 @@ class KeySearch:
         self._pause_ms = pause_ms
         self._turn = asyncio.Lock()
         self._began_ms: int | None = None
+        self._readings = 0
+        """Those that came to their end."""
 
     async def look(self) -> bool:
-        """Whether the list was read since this was asked, so that it is worth another try."""
+        """Whether a list has come since this was asked, so that it is worth another try."""
+        readings = self._readings
+        await self._read_if_due()
+        return self._readings > readings
+
+    async def _read_if_due(self) -> None:
         asked_ms = self._clock.monotonic_ms()
         async with self._turn:
-            if self._began_ms is not None and self._began_ms >= asked_ms:
-                return True
-            now_ms = self._clock.monotonic_ms()
-            if self._began_ms is not None and now_ms < self._began_ms + self._pause_ms:
-                return False
-            self._began_ms = now_ms
-            try:
-                await self._read()
-            except CatalogUnavailable:
-                return False
-            return True
+            now_ms, began_ms = self._clock.monotonic_ms(), self._began_ms
+            if began_ms is None or (began_ms < asked_ms and began_ms + self._pause_ms <= now_ms):
+                self._began_ms = now_ms
+                with suppress(CatalogUnavailable):
+                    await self._read()
+                    self._readings += 1

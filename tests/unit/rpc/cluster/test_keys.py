@@ -107,3 +107,15 @@ async def test_searches_are_shared_spaced_and_survive_a_catalog_that_is_away() -
     is_away = True
     assert not await search.look()
     assert reads == [2]
+
+
+async def test_who_asks_while_the_list_is_read_gets_another_try_too() -> None:
+    clock, gate = StillClock(), asyncio.Event()
+    search = KeySearch(gate.wait, clock)
+    asked = []
+    for _ in range(3):
+        asked.append(asyncio.create_task(search.look()))
+        await asyncio.sleep(0)
+        clock.now_ms += 1
+    gate.set()
+    assert await asyncio.gather(*asked) == [True] * 3
