@@ -22,8 +22,8 @@ import grpc
 LANES_MAX: Final = 16
 """Calls of one method that begin in one turn."""
 CALLS_MAX: Final = 8_192
-"""Calls that are let in before a token was looked at; the rest is refused without reading a body. What `admission.py` and
-`first_messages.py` allow all others leaves room to nodes; calls that wait in `key_search.py` count only here."""
+"""Calls that are let in before a token was looked at; the rest is refused without reading a body. What `admission.py`,
+`first_messages.py` and `key_search.py` allow all others leaves room to nodes."""
 
 _CORE: Final[Any] = import_module("grpc._cython.cygrpc")
 

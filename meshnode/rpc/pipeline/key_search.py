@@ -11,10 +11,12 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
 
-from meshnode.base.errors import CatalogUnavailable
+from meshnode.base.errors import CatalogUnavailable, Overloaded
 from meshnode.ports import Clock
 
 PAUSE_MS: Final = 1_000
+WAITING_MAX: Final = 128
+"""Calls that wait, each for two readings at most. They are strangers' until then, and must leave room to nodes."""
 
 
 class KeySearch:
@@ -26,13 +28,20 @@ class KeySearch:
         self._pause_ms = pause_ms
         self._turn = asyncio.Lock()
         self._began_ms: int | None = None
+        self._waiting = 0
         self._readings = 0
         """Those that came to their end."""
 
     async def look(self) -> bool:
-        """Whether a list has come since this was asked, so that it is worth another try."""
+        """Whether a list has come since this was asked, so that it is worth another try. Raises Overloaded."""
+        if self._waiting >= WAITING_MAX:
+            raise Overloaded("too many calls with a key that is not known here", retry_after_ms=self._pause_ms)
         readings = self._readings
-        await self._read_if_due()
+        self._waiting += 1
+        try:
+            await self._read_if_due()
+        finally:
+            self._waiting -= 1
         return self._readings > readings
 
     async def _read_if_due(self) -> None:

@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from meshnode.auth.channel import CallFailed
-from meshnode.base.errors import CatalogUnavailable
+from meshnode.base.errors import CatalogUnavailable, Overloaded
 from meshnode.core.applications import Application
-from meshnode.rpc.pipeline.key_search import PAUSE_MS, KeySearch
+from meshnode.rpc.pipeline.key_search import PAUSE_MS, WAITING_MAX, KeySearch
 from meshnode.v1 import cluster_keys_pb2, repository_pb2
 from tests.unit.auth.parties import StillClock
 from tests.unit.rpc.fakes import node_entry
@@ -119,3 +119,17 @@ async def test_who_asks_while_the_list_is_read_gets_another_try_too() -> None:
         clock.now_ms += 1
     gate.set()
     assert await asyncio.gather(*asked) == [True] * 3
+
+
+async def test_few_wait_for_a_catalog_that_is_late_and_who_leaves_makes_room() -> None:
+    gate = asyncio.Event()
+    search = KeySearch(gate.wait, StillClock())
+    asked = [asyncio.create_task(search.look()) for _ in range(WAITING_MAX + 1)]
+    await asyncio.sleep(0)
+    assert isinstance(asked.pop().exception(), Overloaded)
+    asked[-1].cancel()
+    await asyncio.wait([asked.pop()])
+    asked.append(asyncio.create_task(search.look()))
+    await asyncio.sleep(0)
+    gate.set()
+    assert await asyncio.gather(*asked) == [True] * WAITING_MAX
