@@ -21,7 +21,7 @@ from meshnode.auth.keys import PrivateKey
 from meshnode.auth.registry import application_issuer
 from meshnode.auth.stream import SignedStream
 from meshnode.auth.tokens import TokenSigner
-from meshnode.base.errors import Draining, MeshError, PeerUnavailable, ReplicaBehind
+from meshnode.base.errors import Draining, MeshError, PeerUnavailable, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass, replace
 from meshnode.client import MeshClient, NodeAddress
@@ -35,7 +35,7 @@ from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.ports import Clock, GitService, TransportReply, TransportRequest
 from meshnode.rpc.pipeline.method import Kind, Method, methods_of
 from meshnode.rpc.pipeline.server import SERVICES
-from meshnode.v1 import common_pb2, transport_pb2
+from meshnode.v1 import common_pb2, repository_pb2, transport_pb2
 from meshnode.wire.status import error_from_call
 from meshnode.wire.transport import CHUNK_BYTES_MAX
 
@@ -80,6 +80,20 @@ class Cluster:
         """Close all connections."""
         await self.api.close()
         await self._nodes.close()
+
+    async def find(self, name: RepositoryName) -> common_pb2.Repository:
+        """What the catalog says of a repository now. Raises RepositoryNotFound."""
+        request = repository_pb2.GetRequest(
+            name=name, consistency=common_pb2.Consistency(level=common_pb2.CONSISTENCY_LEVEL_VERIFIED)
+        )
+        return (await self.api.repository.get(request)).repository
+
+    async def id_of(self, name: RepositoryName) -> str:
+        """The id of the repository that has the name, "" where none has."""
+        try:
+            return (await self.find(name)).id
+        except RepositoryNotFound:
+            return ""
 
     def candidates(self, name: str, *, is_write: bool) -> list[NodeId]:
         """The nodes in the order in which they are asked: a write goes to its likely leader, a read to another one."""

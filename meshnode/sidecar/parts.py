@@ -46,6 +46,7 @@ from meshnode.sidecar.foreign.places import Places
 from meshnode.sidecar.foreign.repositories import ForeignRepositories
 from meshnode.sidecar.foreign.view import Views
 from meshnode.sidecar.migration.copier import Copier
+from meshnode.sidecar.migration.copies import Copies
 from meshnode.sidecar.migration.gate import WriteGate
 from meshnode.sidecar.migration.migrator import Migrator
 from meshnode.sidecar.migration.pace import RateLimit
@@ -169,6 +170,7 @@ class SidecarParts:
             views=self.views,
             commands=self.commands,
             copier=copier,
+            copies=Copies(self.table, cluster),
             switch=switch,
             supervisor=self.supervisor,
             clock=self.clock,

@@ -2,6 +2,7 @@
 
     here      it lies below the directory and has not moved
     cluster   it has moved, or there is none of that name here: new repositories can be made in the cluster from the first day
+    neither   it has not moved, is not here, and the cluster has its copy (`migration/copies.py`)
 
 Implements `ports.Router` for calls of the API and `ports.Transport` for git's own protocol. A write that comes while its repository
 changes its place waits. A push goes where the repository is then; a call that was on its way to the cluster is refused if that
@@ -14,7 +15,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, nullcontext
 
 from meshnode.auth.stream import SignedStream
-from meshnode.base.errors import Hindered, MeshError, PeerUnavailable, ReplicaBehind
+from meshnode.base.errors import MeshError, PeerUnavailable, ReplicaBehind
 from meshnode.base.ids import Generation, NodeId, RepositoryName
 from meshnode.base.iterators import closing
 from meshnode.engine.write.pack_admission import PackAdmission
@@ -22,6 +23,7 @@ from meshnode.ports import Consistency, GitService, PushOutcome, TransportReply,
 from meshnode.sidecar.cluster import Cluster, written_by
 from meshnode.sidecar.foreign.foreign_transport import ForeignTransport
 from meshnode.sidecar.foreign.repositories import ForeignRepositories
+from meshnode.sidecar.migration.copies import Copies
 from meshnode.sidecar.migration.gate import WriteGate
 from meshnode.sidecar.migration.table import MoveTable
 
@@ -50,10 +52,13 @@ class Switchboard:
         self._at_git = at_git
 
     async def cluster_of(self, name: RepositoryName) -> Cluster | None:
-        """The cluster, where it answers for the repository; None where this sidecar does."""
+        """The cluster, where it answers for the repository; None where this sidecar does. Raises Hindered: neither."""
         if self.cluster is None or self._table.is_in_cluster(name):
             return self.cluster
-        return self.cluster if await self._repositories.find_place(name) is None else None
+        if await self._repositories.find_place(name) is not None:
+            return None
+        await Copies(self._table, self.cluster).check_none(name)
+        return self.cluster
 
     def writing(self, name: RepositoryName) -> AbstractAsyncContextManager[None]:
         """Around a write: the repository's place does not change meanwhile. Raises Overloaded: it takes too long to change."""
@@ -142,12 +147,7 @@ class Switchboard:
 
     async def _may_be_here(self, name: RepositoryName) -> bool:
         """Whether a repository is here or could come back. One that has moved does not need its old place to answer."""
-        try:
-            return await self._repositories.find_place(name) is not None
-        except Hindered:
-            if not self._table.is_in_cluster(name):
-                raise
-            return True
+        return name in self._table.moves or await self._repositories.find_place(name) is not None
 
     async def _push(
         self, request: TransportRequest, body: AsyncIterator[bytes], outcome: PushOutcome

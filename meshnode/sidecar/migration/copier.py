@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from contextlib import aclosing
 from typing import Final
 
-from meshnode.base.errors import InvalidRequest, RefConflict, RepositoryNotFound
+from meshnode.base.errors import InvalidRequest, RefConflict
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, RepositoryName, symbolic, zero_oid
 from meshnode.core.default_branch import BRANCHES
 from meshnode.core.refs import RefEdit, edits_between
@@ -79,15 +79,6 @@ class Copier:
         )
         return (await api.create(request)).repository
 
-    async def has_copy(self, move: Move) -> bool:
-        """Whether the cluster has the copy that was made, under the repository's name: it may have been deleted since."""
-        if not move.repository_id:
-            return False
-        try:
-            return (await self._get(move.name)).id == move.repository_id
-        except RepositoryNotFound:
-            return False
-
     async def bring(self, name: RepositoryName, view: View, content: Content) -> int:
         """Give the cluster's copy the references that it lacks or has otherwise; how many.
 
@@ -120,13 +111,7 @@ class Copier:
 
     async def digest(self, name: RepositoryName) -> str:
         """The digest of all references and `HEAD` of the cluster's copy, by the catalog."""
-        return (await self._get(name)).refs_digest
-
-    async def _get(self, name: RepositoryName) -> common_pb2.Repository:
-        request = repository_pb2.GetRequest(
-            name=name, consistency=common_pb2.Consistency(level=common_pb2.CONSISTENCY_LEVEL_VERIFIED)
-        )
-        return (await self._cluster.api.repository.get(request)).repository
+        return (await self._cluster.find(name)).refs_digest
 
     async def _messages(
         self, header: repository_pb2.ImportHeader, view: View, content: Content

@@ -49,6 +49,7 @@ from meshnode.sidecar.foreign.refs import read_references
 from meshnode.sidecar.foreign.repositories import usable_name
 from meshnode.sidecar.foreign.view import View, Views
 from meshnode.sidecar.migration.copier import Copier
+from meshnode.sidecar.migration.copies import Copies
 from meshnode.sidecar.migration.survey import Surveyor, content_of
 from meshnode.sidecar.migration.switch import PUSH_WAIT_MS, Switch
 from meshnode.sidecar.migration.table import IN_CLUSTER, UNDER_WAY, Control, Move, MoveTable, State
@@ -87,6 +88,7 @@ class Migrator:
         views: Views,
         commands: GitCommands,
         copier: Copier,
+        copies: Copies,
         switch: Switch,
         supervisor: Supervisor,
         clock: Clock,
@@ -97,6 +99,7 @@ class Migrator:
         self._views = views
         self._commands = commands
         self._copier = copier
+        self._copies = copies
         self._switch = switch
         self._supervisor = supervisor
         self._clock = clock
@@ -224,8 +227,9 @@ class Migrator:
             _LOG.warning("repository_stays", repository=move.name, error=str(error))
             known = self.table.moves[move.name]
             state = State.MOVED if known.state is State.UNDOING else State.STAYED
+            may_have_copy = await self._copies.may_have_unnoted(known, error)
             try:
-                await self.table.put(replace(known, state=state, reason=str(error)))
+                await self.table.put(replace(known, state=state, reason=str(error), may_have_copy=may_have_copy))
             except CatalogUnavailable:  # it will be taken up again, but not at once
                 await self._clock.sleep(AGAIN_MS[-1])
         finally:
@@ -259,7 +263,7 @@ class Migrator:
         if move.state is State.UNDOING:
             await self._switch.back(move, await self._views.open(place.path))
             return
-        if move.repository_id and not await self._copier.has_copy(move):  # what has the name there is somebody else's
+        if move.repository_id and not await self._copies.has_one(move):  # what has the name there is somebody else's
             move = replace(move, repository_id="", request_key=self._entropy.new_id())
             await self.table.put(move)
         copied = "" if move.repository_id else await self._copy(move, place)
@@ -295,12 +299,12 @@ class Migrator:
         if survey.content is None or survey.view is None or not survey.is_movable:
             raise InvalidRequest("; ".join(note.text for note in survey.notes if note.is_obstacle))
         lender = self.table.moves.get(RepositoryName(move.lender))
-        source = lender.name if lender is not None and await self._copier.has_copy(lender) else None
+        source = lender.name if lender is not None and await self._copies.has_one(lender) else None
         try:
             made = await self._copier.create(move, survey.view, survey.content, source)
         except RepositoryExists as error:
             raise RepositoryExists("the cluster has another repository of that name; rename one of them") from error
-        move = replace(move, repository_id=made.id)
+        move = replace(move, repository_id=made.id, may_have_copy=False)
         await self.table.put(move)
         self._changed.set()  # who borrows from it may begin
         return made.refs_digest if made.generation == 1 else ""  # else an earlier attempt made it, and it may be gone

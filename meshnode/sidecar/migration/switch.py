@@ -122,6 +122,7 @@ class Switch:
                 await self._table.put(move)
             await on_disk(take_hold, view.git_dir, view.object_format)  # an interruption may have left a part of it
             found = await read_references(self._commands, view)
+            copy = await self._cluster.find(move.name)  # another one may have got the name
             there = await self._copier.references(move.name)
             brought = content_of(found).refs
             kept = {name: value for name, value in found.refs.items() if name not in brought}
@@ -134,7 +135,13 @@ class Switch:
                 await self._fetch(move, view, there)
                 await on_disk(write_held, view.git_dir, wanted, changed)
             undone = replace(
-                move, state=State.UNDONE, changed_at_ms=self._clock.wall_ms(), reason="", refs_digest="", held_ms=0
+                move,
+                state=State.UNDONE,
+                repository_id=copy.id,
+                changed_at_ms=self._clock.wall_ms(),
+                reason="",
+                refs_digest="",
+                held_ms=0,
             )
             await self._table.put(undone)
             await on_disk(give_back, view.git_dir, move.modes)

@@ -63,6 +63,8 @@ class Move:
     """The repository whose objects it borrows, which is copied first."""
     repository_id: str = ""
     """Id of the copy in the cluster; "" where there is none yet."""
+    may_have_copy: bool = False
+    """It stayed without such an id, and what has its name in the cluster may be its copy."""
     refs_digest: str = ""
     """Digest of the references with which the repository moved."""
     size_bytes: int = 0
@@ -174,6 +176,7 @@ def _parse_move(fields: Fields) -> Move:
         request_key=fields.text("request_key"),
         lender=fields.text("lender"),
         repository_id=fields.text("repository_id"),
+        may_have_copy=fields.has("may_have_copy") and fields.truth("may_have_copy"),
         refs_digest=fields.text("refs_digest"),
         size_bytes=fields.number("size_bytes"),
         held_ms=fields.number("held_ms"),

@@ -1,0 +1,116 @@
+"""Whatever happens to the old place, only the true one of a repository's two places answers, and nothing in either is lost."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from dataclasses import replace
+
+import pytest
+
+from meshnode.base.errors import MeshError
+from meshnode.base.iterators import once
+from meshnode.ports import TransportRequest
+from meshnode.sidecar.foreign.places import ListedPlaces
+from meshnode.sidecar.migration.table import State
+from meshnode.v1 import migration_pb2, operation_pb2, repository_pb2
+from tests.adapters.sidecar.foreign import git, make_bare, running_cluster, running_sidecar
+from tests.adapters.sidecar.test_migration import ended, moved
+
+NAME = "team/app"
+
+
+@pytest.fixture
+def bare(tmp_path):
+    (tmp_path / "names").write_text(f"17,{NAME}\n")
+    return make_bare(tmp_path / "repos" / "17.git")
+
+
+@pytest.fixture
+async def sidecar(tmp_path, bare):
+    """One whose only repository has moved."""
+    places = ListedPlaces(bare.parent, tmp_path / "names")
+    async with (
+        running_cluster(tmp_path / "n1") as access,
+        running_sidecar(bare.parent, tmp_path / "data", places, cluster=access) as running,
+    ):
+        await moved(running)
+        yield running
+
+
+async def undo(sidecar):
+    await sidecar.api.migration.undo_migration(migration_pb2.UndoMigrationRequest(names=[NAME]))
+    return (await ended(sidecar, "undone"))[NAME]
+
+
+async def take_up(sidecar, **left):
+    """Have it go on as after a kill that left the entry so."""
+    table = sidecar.parts.table
+    await table.put(replace(table.moves[NAME], **left))
+    await sidecar.parts.migrator.set_control(table.control)
+
+
+@contextmanager
+def emptied(path):
+    """A storage that is not mounted, or a list that is being written."""
+    aside = path.rename(path.with_name("aside"))
+    (path.mkdir if aside.is_dir() else path.touch)()
+    yield
+    aside.rename(path)
+
+
+async def assert_refused(sidecar, work, reason, name=NAME):
+    assert reason in await sidecar.git("push", sidecar.url(name), "main:new", cwd=work, check=False)
+    assert reason in await sidecar.git("ls-remote", sidecar.url(name), cwd=work, check=False)
+    with pytest.raises(MeshError, match=reason):
+        await sidecar.commit(name, "main")
+
+
+@pytest.mark.parametrize("absent", ["repos", "names"])
+async def test_a_copy_does_not_stand_in_for_an_old_place_that_is_absent(sidecar, bare, tmp_path, absent):
+    work = make_bare(tmp_path / "work.git")
+    await undo(sidecar)
+    with emptied(tmp_path / absent):
+        await assert_refused(sidecar, work, "has not moved")
+        asked = operation_pb2.CreateBranchRequest(repository=NAME, branch="refs/heads/new", revision="main")
+        with pytest.raises(MeshError, match="has not moved"):
+            await sidecar.api.operation.create_branch(asked)
+        with pytest.raises(MeshError, match="has not moved"):  # its client had seen the references before
+            await anext(
+                (
+                    await sidecar.parts.switchboard.receive_pack(TransportRequest(name=NAME, actor=""), once(b"0000"))
+                ).body
+            )
+    await sidecar.git("push", sidecar.url(NAME), "main:new", cwd=work)
+    assert git("rev-parse", "new", cwd=bare) == git("rev-parse", "main", cwd=work)
+
+
+@pytest.mark.parametrize("left", [{}, {"repository_id": ""}], ids=["noted", "not noted"])
+async def test_the_name_of_a_move_that_found_nothing_is_free_when_its_copy_is_deleted(sidecar, tmp_path, left):
+    work = make_bare(tmp_path / "work.git")
+    await undo(sidecar)
+    with emptied(tmp_path / "repos"):
+        await take_up(sidecar, state=State.QUEUED, **left)
+        await ended(sidecar, "stayed")
+        await sidecar.parts.table.load()
+        await assert_refused(sidecar, work, "has not moved")
+        await sidecar.parts.cluster.api.repository.delete(repository_pb2.DeleteRequest(name=NAME))
+        await sidecar.api.repository.create(repository_pb2.CreateRequest(name=NAME))
+        await sidecar.git("push", sidecar.url(NAME), "main:new", cwd=work)
+
+
+async def test_a_name_that_both_had_is_the_clusters_when_the_old_one_is_renamed(sidecar, tmp_path):
+    made = await sidecar.api.repository.create(repository_pb2.CreateRequest(name="team/taken"))
+    (tmp_path / "names").write_text("18,team/taken\n")
+    make_bare(tmp_path / "repos" / "18.git")
+    assert (await moved(sidecar, state=""))["team/taken"].state == "stayed"
+    (tmp_path / "names").write_text("18,team/other\n")
+    found = await sidecar.api.repository.get(repository_pb2.GetRequest(name="team/taken"))
+    assert found.repository.id == made.repository.id
+
+
+async def test_the_copy_is_the_one_that_an_undo_was_made_from(sidecar, tmp_path):
+    await sidecar.api.repository.rename(repository_pb2.RenameRequest(name=NAME, new_name="team/first"))
+    await sidecar.api.repository.fork(repository_pb2.ForkRequest(source_name="team/first", name=NAME))
+    await undo(sidecar)
+    with emptied(tmp_path / "repos"):
+        await assert_refused(sidecar, make_bare(tmp_path / "work.git"), "has not moved")
