@@ -97,11 +97,13 @@ class SidecarParts:
         self.queries = Queries(self.commands, self.views)
         self.objects = ObjectPool(self.commands, self.views)
         self.diffs = DiffProcesses(self.commands, self.views, deadline_ms=DEADLINE_MS, niceness=NICENESS)
-        self.repositories = ForeignRepositories(places, self.views, self.commands, self.objects, self.clock)
+        self.table = MoveTable(catalog, self.clock)
+        self.repositories = ForeignRepositories(
+            places, self.views, self.commands, self.objects, self.clock, has_held=self.table.has_held
+        )
         self.contents = GitContents(self.queries)
         self.supervisor = Supervisor()
         self.cluster = None if cluster is None else cluster.open(config.limits, self.clock)
-        self.table = MoveTable(catalog, self.clock)
         gate = WriteGate(config.limits.queue_wait_ms)
         self.switchboard = Switchboard(
             own=identity.node,

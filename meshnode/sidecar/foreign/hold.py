@@ -26,6 +26,9 @@ from meshnode.git.disk.files import sync_directory, write_durable
 from meshnode.sidecar.foreign.refs import EITHER_FORMAT, read_files
 
 OURS: Final = "meshnode:moved-to-a-cluster"
+LEFT_BEHIND: Final = (
+    "this is the old place of a repository that has moved, under another name or by a sidecar with another --data"
+)
 WAIT_S: Final = 0.3
 """How long locks of others are waited for: whoever moves a reference holds them for milliseconds."""
 _PAUSE_S: Final = 0.005

@@ -11,11 +11,12 @@ goes back, which is what pages of a listing and clients that ask for what they h
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import islice
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import InvalidRequest, NotServed, RepositoryNotFound
+from meshnode.base.errors import Hindered, InvalidRequest, NotServed, RepositoryNotFound
 from meshnode.base.ids import (
     Generation,
     ObjectId,
@@ -30,6 +31,7 @@ from meshnode.git.disk.files import on_disk
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.snapshot import SnapshotCache, snapshot_of
 from meshnode.ports import Clock, Consistency, Objects, ReadView, RefsSnapshot
+from meshnode.sidecar.foreign.hold import LEFT_BEHIND, is_held
 from meshnode.sidecar.foreign.places import Place, Places, storage_failed
 from meshnode.sidecar.foreign.refs import FoundRefs, read_references
 from meshnode.sidecar.foreign.view import View, Views
@@ -44,7 +46,18 @@ PEELED_MAX: Final = 200_000
 class ForeignRepositories:
     """Repositories as they lie on the disk now."""
 
-    def __init__(self, places: Places, views: Views, commands: GitCommands, objects: Objects, clock: Clock) -> None:
+    def __init__(
+        self,
+        places: Places,
+        views: Views,
+        commands: GitCommands,
+        objects: Objects,
+        clock: Clock,
+        *,
+        has_held: Callable[[RepositoryName], bool],
+    ) -> None:
+        """`has_held`: whether this sidecar may be who holds the references of a name."""
+        self._has_held = has_held
         self._places = places
         self._views = views
         self._commands = commands
@@ -54,15 +67,19 @@ class ForeignRepositories:
         self._peeled: LruCache[ObjectId, ObjectId] = LruCache(PEELED_MAX)
 
     async def find_place(self, name: RepositoryName) -> Place | None:
-        """Where the repository lies, None where there is none. Raises Hindered: the storage will not say."""
+        """Where the repository lies, None where there is none. Raises Hindered: the storage will not say, or has only what was left behind."""
 
-        def find() -> Place | None:
+        def find() -> tuple[Place | None, bool]:
             try:
-                return self._places.find(name)
+                place = self._places.find(name)
+                return place, place is not None and is_held(place.path)
             except OSError as error:
                 raise storage_failed(error) from error
 
-        return await on_disk(find)
+        place, is_frozen = await on_disk(find)
+        if is_frozen and not self._has_held(name):
+            raise Hindered(LEFT_BEHIND, name=name)
+        return place
 
     async def open(self, name: RepositoryName) -> View:
         """The repository of that name, for git to work on.

@@ -43,7 +43,7 @@ from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
 from meshnode.ports import Clock, Entropy
-from meshnode.sidecar.foreign.hold import find_late, give_back, is_held
+from meshnode.sidecar.foreign.hold import LEFT_BEHIND, find_late, give_back, is_held
 from meshnode.sidecar.foreign.places import Place, Places
 from meshnode.sidecar.foreign.refs import read_references
 from meshnode.sidecar.foreign.repositories import usable_name
@@ -111,13 +111,24 @@ class Migrator:
 
     async def start(self) -> None:
         """Take up what an earlier process left, as the table has it, and go on with it. Raises CatalogUnavailable."""
+        await self.give_back_interrupted()
+        self._supervisor.keep("migration", self._run_forever)
+
+    async def give_back_interrupted(self) -> None:
+        """Let people write again where a switch has not come to its end; none may be running."""
         for move in list(self.table.moves.values()):
-            place = await on_disk(self._find_readable, move.name)
-            if move.state in IN_CLUSTER or place is None or not await on_disk(is_held, place.path):
-                continue
+            if move.state not in IN_CLUSTER and self.table.has_held(move.name):
+                place = await on_disk(self._find_readable, move.name)
+                if place is not None:
+                    await self._give_back(move, place)
+
+    async def _give_back(self, move: Move, place: Place) -> None:
+        """Have the place of a repository that has not moved free. Raises InvalidRequest: another move holds it."""
+        if await on_disk(is_held, place.path):
+            if not self.table.has_held(move.name):
+                raise InvalidRequest(LEFT_BEHIND)
             await on_disk(give_back, place.path, move.modes)
             _LOG.warning("interrupted_switch_given_back", repository=move.name)
-        self._supervisor.keep("migration", self._run_forever)
 
     # ------------------------------------------------------------ orders
 
@@ -263,6 +274,7 @@ class Migrator:
         if move.state is State.UNDOING:
             await self._switch.back(move, await self._views.open(place.path))
             return
+        await self._give_back(move, place)
         if move.repository_id and not await self._copies.has_one(move):  # what has the name there is somebody else's
             move = replace(move, repository_id="", request_key=self._entropy.new_id())
             await self.table.put(move)

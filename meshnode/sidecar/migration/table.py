@@ -119,6 +119,11 @@ class MoveTable:
         move = self.moves.get(RepositoryName(name))
         return move is not None and move.state in IN_CLUSTER
 
+    def has_held(self, name: RepositoryName) -> bool:
+        """Whether a switch of that name has ever begun: else a hold on its place is another one's."""
+        move = self.moves.get(name)
+        return move is not None and bool(move.modes)
+
     async def put(self, *moves: Move) -> None:
         """Write down moves, then believe them. Raises CatalogUnavailable: not all were written."""
         for start in range(0, len(moves), _WRITES_MAX):

@@ -10,6 +10,7 @@ import pytest
 from meshnode.base.errors import MeshError
 from meshnode.base.iterators import once
 from meshnode.ports import TransportRequest
+from meshnode.sidecar.foreign.hold import folder_modes, is_held
 from meshnode.sidecar.foreign.places import ListedPlaces
 from meshnode.sidecar.migration.table import State
 from meshnode.v1 import migration_pb2, operation_pb2, repository_pb2
@@ -114,3 +115,29 @@ async def test_the_copy_is_the_one_that_an_undo_was_made_from(sidecar, tmp_path)
     await undo(sidecar)
     with emptied(tmp_path / "repos"):
         await assert_refused(sidecar, make_bare(tmp_path / "work.git"), "has not moved")
+
+
+async def test_what_was_left_behind_is_not_served_moved_or_given_back_under_another_name(sidecar, bare, tmp_path):
+    (tmp_path / "names").write_text("17,team/renamed\n")
+    await assert_refused(sidecar, bare, "under another name", "team/renamed")
+    assert "under another name" in (await moved(sidecar, state=""))["team/renamed"].reason
+    await sidecar.parts.migrator.give_back_interrupted()
+    assert is_held(bare)
+    await assert_refused(sidecar, bare, "under another name", "team/renamed")
+    await sidecar.parts.cluster.api.repository.rename(repository_pb2.RenameRequest(name=NAME, new_name="team/renamed"))
+    with emptied(tmp_path / "names"):
+        assert await sidecar.commit("team/renamed", "main") == git("rev-parse", "main", cwd=bare)
+
+
+@pytest.mark.usefixtures("sidecar")
+async def test_nor_by_a_sidecar_with_another_data_directory(bare, tmp_path):
+    async with running_sidecar(bare.parent, tmp_path / "other", ListedPlaces(bare.parent, tmp_path / "names")) as other:
+        await assert_refused(other, bare, "--data")
+
+
+async def test_a_switch_that_could_not_be_given_back_at_the_start_costs_no_permissions(sidecar, bare):
+    modes = sidecar.parts.table.moves[NAME].modes
+    await take_up(sidecar, state=State.QUEUED)
+    await ended(sidecar)
+    await undo(sidecar)
+    assert folder_modes(bare) == modes
