@@ -17,6 +17,7 @@ import os
 import stat
 import time
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -102,7 +103,8 @@ def write_held(git_dir: Path, refs: Mapping[RefName, RefValue], changed: Collect
         _set_mode(folder, stat.S_IMODE(folder.stat().st_mode) | stat.S_IWUSR)
     for name in changed:
         if name != HEAD:
-            (git_dir / name).unlink(missing_ok=True)
+            with suppress(FileNotFoundError, NotADirectoryError, IsADirectoryError):  # `a/b` may follow `a`, or `a` it
+                (git_dir / name).unlink()
     for folder in _folders(git_dir / "refs"):
         sync_directory(folder)
     if HEAD in changed and HEAD in refs:

@@ -141,3 +141,20 @@ async def test_a_switch_that_could_not_be_given_back_at_the_start_costs_no_permi
     await ended(sidecar)
     await undo(sidecar)
     assert folder_modes(bare) == modes
+
+
+@pytest.mark.parametrize("is_packed", [False, True])
+@pytest.mark.parametrize(("old", "new"), [("topic", "topic/a/b"), ("topic/a/b", "topic")])
+async def test_a_branch_may_have_become_a_folder_and_the_other_way_round(sidecar, bare, old, new, is_packed):
+    await undo(sidecar)
+    git("branch", old, "main", cwd=bare)
+    if is_packed:
+        git("pack-refs", "--all", cwd=bare)
+    await moved(sidecar)
+    await sidecar.git("push", sidecar.url(NAME), f":{old}", cwd=bare)
+    await sidecar.git("push", sidecar.url(NAME), f"main:{new}", cwd=bare)
+    await undo(sidecar)
+    assert git("branch", "--format=%(refname:short)", cwd=bare).split() == ["main", new]
+    git("branch", "--move", new, old, cwd=bare)
+    await moved(sidecar)
+    assert await sidecar.commit(NAME, old) == git("rev-parse", "main", cwd=bare)
