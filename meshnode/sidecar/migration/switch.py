@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, RefConflict
-from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, symbolic_target
+from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue
 from meshnode.base.iterators import closing
 from meshnode.core.refs import digest_of
 from meshnode.git.disk.files import on_disk
@@ -25,13 +25,14 @@ from meshnode.git.process.queries import PLAIN
 from meshnode.git.replica.left_locks import remove_left_locks
 from meshnode.ports import Clock, Objects
 from meshnode.sidecar.cluster import Cluster
-from meshnode.sidecar.foreign.hold import folder_modes, give_back, is_on_this_machine, take_hold, write_held
+from meshnode.sidecar.foreign.hold import folder_modes, give_back, is_on_this_machine, take_hold
 from meshnode.sidecar.foreign.refs import read_references
 from meshnode.sidecar.foreign.view import View
 from meshnode.sidecar.migration.copier import Copier
 from meshnode.sidecar.migration.gate import WriteGate
 from meshnode.sidecar.migration.survey import content_of
 from meshnode.sidecar.migration.table import Move, MoveTable, State
+from meshnode.sidecar.migration.undone_refs import write_undone
 from meshnode.v1 import repository_pb2
 
 PUSH_WAIT_MS: Final = 500
@@ -120,24 +121,15 @@ class Switch:
             if move.state is not State.UNDOING:
                 move = replace(move, state=State.UNDOING)
                 await self._table.put(move)
-            await on_disk(take_hold, view.git_dir, view.object_format)  # an interruption may have left a part of it
-            found = await read_references(self._commands, view)
             copy = await self._cluster.find(move.name)  # another one may have got the name
             there = await self._copier.references(move.name)
-            brought = content_of(found).refs
-            kept = {name: value for name, value in found.refs.items() if name not in brought}
-            wanted: dict[RefName, RefValue] = {**kept, **there}
-            is_unborn = HEAD not in brought and symbolic_target(there[HEAD]) not in there
-            if is_unborn or there[HEAD] == brought.get(HEAD):
-                wanted[HEAD] = found.refs[HEAD]  # one that leads to no branch stays as it was
-            changed = {name for name in found.refs.keys() | wanted.keys() if found.refs.get(name) != wanted.get(name)}
-            if changed:
-                await self._fetch(move, view, there)
-                await on_disk(write_held, view.git_dir, wanted, changed)
+            await self._fetch(move, view, there)
+            notes = await on_disk(write_undone, view, there)
             undone = replace(
                 move,
                 state=State.UNDONE,
                 repository_id=copy.id,
+                notes=tuple(dict.fromkeys((*move.notes, *notes))),
                 changed_at_ms=self._clock.wall_ms(),
                 reason="",
                 refs_digest="",

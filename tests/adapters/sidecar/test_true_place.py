@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from meshnode.base.errors import MeshError
+from meshnode.base.errors import Hindered, MeshError
 from meshnode.base.iterators import once
 from meshnode.ports import TransportRequest
-from meshnode.sidecar.foreign.hold import folder_modes, is_held
+from meshnode.sidecar.foreign.hold import folder_modes, is_held, write_held
 from meshnode.sidecar.foreign.places import ListedPlaces
 from meshnode.sidecar.migration.table import State
 from meshnode.v1 import migration_pb2, operation_pb2, repository_pb2
@@ -158,3 +158,35 @@ async def test_a_branch_may_have_become_a_folder_and_the_other_way_round(sidecar
     git("branch", "--move", new, old, cwd=bare)
     await moved(sidecar)
     assert await sidecar.commit(NAME, old) == git("rev-parse", "main", cwd=bare)
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+async def test_an_undo_keeps_what_came_late_to_the_old_place(sidecar, bare, monkeypatch, is_interrupted):
+    (bare / "refs" / "heads").chmod(0o755)  # as root may
+    late = {}
+    for name in ("alone", "both", "above", "below/it", "pushed"):
+        late[name] = git("commit-tree", "-m", name, "main^{tree}", cwd=bare)
+        git("update-ref", f"refs/heads/{name}", late[name], cwd=bare)
+    await sidecar.git("push", sidecar.url(NAME), "main:both", "main:above/it", "main:below", "pushed", cwd=bare)
+    if is_interrupted:
+
+        def write_and_fail(*arguments):
+            monkeypatch.undo()
+            write_held(*arguments)
+            raise Hindered("once")
+
+        monkeypatch.setattr("meshnode.sidecar.migration.undone_refs.write_held", write_and_fail)
+    told = await undo(sidecar)
+    main = git("rev-parse", "main", cwd=bare)
+    assert dict(line.split()[::-1] for line in git("show-ref", cwd=bare).splitlines()) == {
+        **{f"refs/heads/{name}": main for name in ("main", "both", "above/it", "below")},
+        **{f"refs/heads/{name}": late[name] for name in ("alone", "pushed")},
+        **{f"refs/before-undo/{late[name]}": late[name] for name in ("both", "above", "below/it")},
+    }
+    assert "refs/before-undo/" in told.notes[-1]
+    await sidecar.git("push", sidecar.url(NAME), "+alone:below", cwd=bare)
+
+    await moved(sidecar)
+    await sidecar.git("push", sidecar.url(NAME), ":alone", cwd=bare)
+    await undo(sidecar)
+    assert "alone" not in git("show-ref", cwd=bare), "it was late only once"
