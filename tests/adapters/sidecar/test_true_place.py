@@ -190,3 +190,8 @@ async def test_an_undo_keeps_what_came_late_to_the_old_place(sidecar, bare, monk
     await sidecar.git("push", sidecar.url(NAME), ":alone", cwd=bare)
     await undo(sidecar)
     assert "alone" not in git("show-ref", cwd=bare), "it was late only once"
+
+
+async def test_a_listing_has_no_name_that_the_cluster_has_given_up(sidecar):
+    await sidecar.api.repository.rename(repository_pb2.RenameRequest(name=NAME, new_name="team/renamed"))
+    assert list((await sidecar.api.repository.list(repository_pb2.ListRequest())).names) == ["team/renamed"]
