@@ -74,7 +74,8 @@ def read_files(git_dir: Path, object_format: str) -> FoundRefs:
     """References that are files. Raises Corrupt."""
     hex_id = _HEX[object_format]
     found = FoundRefs()
-    loose = {name: _read_value(path, hex_id) for name, path in _loose(git_dir / "refs", "refs")}
+    texts = ((name, _read_text(path)) for name, path in _loose(git_dir / "refs", "refs"))
+    loose = {name: _value_of(text, hex_id) for name, text in texts if text is not None}
     _read_packed(git_dir, hex_id, loose, found)
     for name, value in loose.items():
         if value is None:
@@ -85,7 +86,7 @@ def read_files(git_dir: Path, object_format: str) -> FoundRefs:
             found.refs[name] = value
             if symbolic_target(value) is None and not name.startswith("refs/heads/"):
                 found.unpeeled[name] = ObjectId(value)
-    head = _read_value(git_dir / HEAD, hex_id)
+    head = _value_of(_read_text(git_dir / HEAD) or "", hex_id)
     if head is None:
         raise Corrupt("the repository's HEAD says neither a branch nor a commit")
     found.refs[HEAD] = head
@@ -158,11 +159,19 @@ def _loose(folder: Path, above: str) -> Iterator[tuple[RefName, Path]]:
             yield RefName(name), path
 
 
-def _read_value(path: Path, hex_id: re.Pattern[str]) -> RefValue | None:
-    """What a reference's file holds; None for nothing that git takes."""
+def _read_text(path: Path) -> str | None:
+    """What a reference's file holds; None where it has gone since it was listed, into packed-refs perhaps."""
     if is_link(path) and (target := str(path.readlink())).startswith("refs/"):
         return symbolic(RefName(target))
-    text = (read_file(path) or b"").decode("utf-8", "surrogateescape")
+    try:
+        data = read_file(path)
+    except IsADirectoryError:
+        return None
+    return None if data is None else data.decode("utf-8", "surrogateescape")
+
+
+def _value_of(text: str, hex_id: re.Pattern[str]) -> RefValue | None:
+    """None for nothing that git takes."""
     if text.startswith(SYMBOLIC):
         target = text[len(SYMBOLIC) :].strip()
         return symbolic(RefName(target)) if target.startswith("refs/") else None

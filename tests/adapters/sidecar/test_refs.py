@@ -6,6 +6,7 @@ import pytest
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import HEAD
+from meshnode.git.disk.files import read_file
 from meshnode.git.process.command import GitCommands
 from meshnode.sidecar.foreign.refs import read_by_git, read_files
 from meshnode.sidecar.foreign.view import Views
@@ -63,3 +64,19 @@ def test_damaged_files_are_damage_and_not_an_empty_repository(tmp_path):
     (repository / "HEAD").write_text("")
     with pytest.raises(Corrupt):
         read_files(repository, "sha1")
+
+
+@pytest.mark.parametrize("meanwhile", ["pack-refs --all", "branch --move topic topic/below"])
+def test_a_file_that_goes_after_it_was_listed_hides_nothing(tmp_path, monkeypatch, meanwhile):
+    repository = make_bare(tmp_path / "a.git")
+    git("branch", "topic", cwd=repository)
+
+    def read_late(path):
+        monkeypatch.undo()
+        git(*meanwhile.split(), cwd=repository)
+        return read_file(path)
+
+    monkeypatch.setattr("meshnode.sidecar.foreign.refs.read_file", read_late)
+    found = read_files(repository, "sha1")
+    assert "refs/heads/main" in found.refs
+    assert not found.passed_over
