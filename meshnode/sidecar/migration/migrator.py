@@ -50,7 +50,7 @@ from meshnode.sidecar.foreign.repositories import usable_name
 from meshnode.sidecar.foreign.view import View, Views
 from meshnode.sidecar.migration.copier import Copier
 from meshnode.sidecar.migration.copies import Copies
-from meshnode.sidecar.migration.survey import Surveyor, content_of
+from meshnode.sidecar.migration.survey import Surveyor, content_of, second_names
 from meshnode.sidecar.migration.switch import PUSH_WAIT_MS, Switch
 from meshnode.sidecar.migration.table import IN_CLUSTER, UNDER_WAY, Control, Move, MoveTable, State
 from meshnode.telemetry.logs import logger
@@ -141,7 +141,8 @@ class Migrator:
         places = {place.name: place for place in await on_disk(self._find, names)}
         if missing := sorted(set(names) - places.keys()):
             raise NotFound("there is no such repository", name=missing[0], missing=len(missing))
-        lenders = await on_disk(_lenders, list(places.values()))
+        seconds = await on_disk(second_names, places.values())
+        lenders = await on_disk(_lenders, [place for place in places.values() if place.name not in seconds])
         order = max((move.order for move in self.table.moves.values()), default=0)
         wanted: list[Move] = []
         for number, name in enumerate(sorted(places, key=lambda name: (name in lenders, name.encode())), order + 1):
@@ -151,10 +152,11 @@ class Migrator:
             fresh = known or Move(
                 name=RepositoryName(name), state=State.QUEUED, order=number, request_key=self._entropy.new_id()
             )
-            wanted.append(replace(fresh, state=State.QUEUED, order=number, lender=lenders.get(name, ""), reason=""))
+            state, reason = (State.STAYED, seconds[name].text) if name in seconds else (State.QUEUED, "")
+            wanted.append(replace(fresh, state=state, order=number, lender=lenders.get(name, ""), reason=reason))
         await self.table.put(*wanted)
         await self.set_control(control)
-        return wanted
+        return [move for move in wanted if move.state is State.QUEUED]
 
     async def set_control(self, control: Control) -> None:
         """Pause, resume, or go at another rate. Raises CatalogUnavailable."""

@@ -14,7 +14,7 @@ from meshnode.git.disk.files import on_disk
 from meshnode.git.process.command import GitCommands
 from meshnode.sidecar.foreign.places import Place, Places
 from meshnode.sidecar.foreign.view import Views
-from meshnode.sidecar.migration.survey import Note, Survey, Surveyor, families
+from meshnode.sidecar.migration.survey import Note, Survey, Surveyor, families, second_names
 
 AT_ONCE: Final = 8
 """Looks at repositories at once: each is some processes of git that wait for the disk."""
@@ -53,17 +53,19 @@ async def make_plan(places: Places, commands: GitCommands, on_looked: Callable[[
     found = await on_disk(
         lambda: list(places.walk(on_unreadable=lambda path, why: unreadable.append((path, why.strerror or str(why)))))
     )
+    seconds = await on_disk(second_names, found)
     surveys: list[Survey] = []
     with tempfile.TemporaryDirectory(prefix="meshnode-plan-") as scratch:
         surveyor = Surveyor(Views(Path(scratch) / "views", commands), commands)
 
         async def look(place: Place) -> None:
             surveys.append(await surveyor.look(place))
-            on_looked(len(surveys), len(found))
+            on_looked(len(surveys), len(found) - len(seconds))
 
-        await for_each(found, look, at_once=AT_ONCE)
+        await for_each([place for place in found if place.name not in seconds], look, at_once=AT_ONCE)
     surveys.sort(key=lambda survey: os.fsencode(survey.place.name))
-    return Plan(families=tuple(map(tuple, families(surveys))), unreadable=tuple(unreadable))
+    alone = [[Survey(place=place, notes=(seconds[place.name],))] for place in found if place.name in seconds]
+    return Plan(families=tuple(map(tuple, [*families(surveys), *alone])), unreadable=tuple(unreadable))
 
 
 def fate_of(survey: Survey) -> str:

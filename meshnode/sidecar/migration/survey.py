@@ -9,7 +9,7 @@ The same look decides what `migrate plan` shows and what `migrate start` takes, 
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -29,7 +29,7 @@ from meshnode.core.default_branch import BRANCHES, find_default_branch
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
-from meshnode.presence import is_there
+from meshnode.presence import is_link, is_there
 from meshnode.sidecar.foreign.places import Place
 from meshnode.sidecar.foreign.refs import FoundRefs, read_references
 from meshnode.sidecar.foreign.view import View, Views
@@ -170,6 +170,20 @@ class Surveyor:
         return [
             Note(f"objects are missing of {_some(lost)}; restore them, or delete these references", is_obstacle=True)
         ]
+
+
+def second_names(places: Iterable[Place]) -> dict[str, Note]:
+    """Why some of these stay: they lead to the folder of another one, by a link or a list, and two copies would drift apart. Blocks."""
+    by_folder: dict[Path, list[Place]] = {}
+    for place in places:
+        by_folder.setdefault(place.path.resolve(), []).append(place)
+    notes: dict[str, Note] = {}
+    for same in by_folder.values():
+        if len(same) > 1:
+            first, *others = sorted(same, key=lambda one: sum(map(is_link, (one.path, *one.path.parents))))
+            text = f"it is another name of {first.name}, and is refused when that has moved; have people use that one"
+            notes |= {other.name: Note(text, is_obstacle=True) for other in others}
+    return notes
 
 
 def content_of(found: FoundRefs) -> Content:

@@ -9,9 +9,11 @@ import pytest
 
 from meshnode.base.errors import Hindered, MeshError
 from meshnode.base.iterators import once
+from meshnode.git.process.command import GitCommands
 from meshnode.ports import TransportRequest
 from meshnode.sidecar.foreign.hold import folder_modes, is_held, write_held
-from meshnode.sidecar.foreign.places import ListedPlaces
+from meshnode.sidecar.foreign.places import FolderPlaces, ListedPlaces
+from meshnode.sidecar.migration.plan import make_plan
 from meshnode.sidecar.migration.table import State
 from meshnode.v1 import migration_pb2, operation_pb2, repository_pb2
 from tests.adapters.sidecar.foreign import git, make_bare, running_cluster, running_sidecar
@@ -195,3 +197,20 @@ async def test_an_undo_keeps_what_came_late_to_the_old_place(sidecar, bare, monk
 async def test_a_listing_has_no_name_that_the_cluster_has_given_up(sidecar):
     await sidecar.api.repository.rename(repository_pb2.RenameRequest(name=NAME, new_name="team/renamed"))
     assert list((await sidecar.api.repository.list(repository_pb2.ListRequest())).names) == ["team/renamed"]
+
+
+async def test_a_folder_with_several_names_moves_once_under_its_own(tmp_path):
+    root = tmp_path / "repos"
+    bare = make_bare(root / f"{NAME}.git")
+    (root / "app.git").symlink_to(bare)
+    (root / "crew").symlink_to("team")
+    plan = await make_plan(FolderPlaces(root), GitCommands(), lambda _done, _all: None)
+    async with (
+        running_cluster(tmp_path / "n1") as access,
+        running_sidecar(root, tmp_path / "data", cluster=access) as sidecar,
+    ):
+        told = await moved(sidecar, state="")
+        assert {name: one.state for name, one in told.items()} == {NAME: "moved", "app": "stayed", "crew/app": "stayed"}
+        assert f"another name of {NAME}" in told["app"].reason
+        await assert_refused(sidecar, bare, "under another name", "app")
+    assert ([one.place.name for one in plan.movable], len(plan.surveys)) == ([NAME], 3)
