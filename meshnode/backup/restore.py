@@ -53,6 +53,8 @@ class Restored:
     """Names that were taken."""
     failed: dict[str, str]
     """Why something was not restored, by repository or thing of the cluster."""
+    with_cluster: bool
+    """Whether settings and applications were to come back too."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -89,10 +91,14 @@ class Restorer:
         created.name = name
         return created
 
-    async def restore_all(self, manifest: Manifest, *, is_filling_up: bool, at_once: int = 4) -> Restored:
-        """Restore all repositories of a backup, and settings and applications of its cluster.
+    async def restore_all(
+        self, manifest: Manifest, *, is_filling_up: bool, with_cluster: bool = False, at_once: int = 4
+    ) -> Restored:
+        """Restore all repositories of a backup.
 
         `is_filling_up`: leave out those whose names are taken; else the cluster must be empty.
+        Settings and applications come into another cluster that is empty; else only `with_cluster`: one that is missing there
+        may have been removed because its key was stolen.
 
         Raises:
             StorageFailed: the cluster is not empty, or the storage cannot be read.
@@ -106,7 +112,8 @@ class Restorer:
                 repositories=len(taken),
                 advice="name the repository that you want back, or add --missing for all whose names are free",
             )
-        failed = await self._restore_cluster(library, manifest)
+        with_cluster = with_cluster or (not taken and await self.source.id() != manifest.cluster_id)
+        failed = await self._restore_cluster(library, manifest) if with_cluster else {}
         done: list[str] = []
 
         async def restore(saved: SavedRepository) -> None:
@@ -122,7 +129,7 @@ class Restorer:
         await for_each([one for one in repositories if one.name not in taken], restore, at_once=at_once)
         failed |= {f"replication factor of {name}": reason for name, reason in self.refused_factors.items()}
         skipped = sorted(taken & {one.name for one in repositories})
-        return Restored(names=tuple(sorted(done)), skipped=tuple(skipped), failed=failed)
+        return Restored(names=tuple(sorted(done)), skipped=tuple(skipped), failed=failed, with_cluster=with_cluster)
 
     async def _create(self, saved: SavedRepository, name: RepositoryName, parts: int) -> common_pb2.Repository:
         last = saved.parts[parts - 1]

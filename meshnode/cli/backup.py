@@ -223,6 +223,12 @@ def prune(storage: str, keep: int, keep_for: int, *, dry_run: bool, is_json: boo
 @click.option("--generation", type=click.IntRange(min=1), help="An older state that the backup has.")
 @click.option("--replace", is_flag=True, help="Take the name from who has it; that one is kept as NAME.replaced-...")
 @click.option("--missing", is_flag=True, help="Everything whose name is free, into a cluster that is not empty.")
+@click.option(
+    "--settings-and-applications",
+    "with_cluster",
+    is_flag=True,
+    help="These too, though the cluster is in use or is the backup's own. Lets removed applications in again.",
+)
 @target_options
 @json_option
 @click.pass_context
@@ -237,6 +243,7 @@ def restore(
     generation: int | None,
     replace: bool,
     missing: bool,
+    with_cluster: bool,
     is_json: bool,
 ) -> None:
     """Bring repository NAME back from TARGET, or everything into an empty cluster.
@@ -245,8 +252,8 @@ def restore(
     """
     if name is None and (new_name or generation or replace):
         raise click.UsageError("--as, --generation and --replace go with NAME")
-    if name is not None and missing:
-        raise click.UsageError("--missing goes without NAME")
+    if name is not None and (missing or with_cluster):
+        raise click.UsageError("--missing and --settings-and-applications go without NAME")
 
     async def run(source: ClusterSource) -> Any:
         files = open_storage(storage)
@@ -257,7 +264,7 @@ def restore(
             storage=files, source=source, clock=SystemClock(), entropy=SystemEntropy(), directory=Path(gettempdir())
         )
         if name is None:
-            return await restorer.restore_all(manifest, is_filling_up=missing)
+            return await restorer.restore_all(manifest, is_filling_up=missing, with_cluster=with_cluster)
         saved = find_repository(await library.repositories(manifest), name)
         wanted = new_name or name
         repository = await restorer.restore(saved, wanted, generation=generation or 0, is_replacing=replace)
@@ -272,10 +279,19 @@ def restore(
         _print_restored(repository, parts, generation, is_json=is_json)
         return
     if is_json:
-        print_json({"restored": done.names, "skipped": done.skipped, "failed": done.failed})
+        print_json(
+            {
+                "restored": done.names,
+                "skipped": done.skipped,
+                "failed": done.failed,
+                "settings_and_applications": done.with_cluster,
+            }
+        )
     else:
         for one, reason in sorted(done.failed.items()):
             print_note(f"NOT restored: {one}: {reason}")
+        if not done.with_cluster:
+            print_note("settings and applications were left as they are; see --settings-and-applications")
         click.echo(f"restored {len(done.names)} repositories; {len(done.skipped)} were there already")
     ctx.exit(ExitCode.CHECK_FAILED if done.failed else ExitCode.OK)
 

@@ -33,6 +33,9 @@ def test_a_cluster_comes_back_from_its_backup(own: Cluster, work: Path, tmp_path
     own.meshnode("repo", "create", "team/new-hash", "--object-format", "sha256")
     own.meshnode("repo", "config", "team/app", "set", "receive.denyDeletes=true")
     own.meshnode("cluster", "settings", "set", "scrub.slots=2")
+    public = tmp_path / "key.pub"
+    public.write_text(own.meshnode("application", "make-key", str(tmp_path / "stolen.pem"), data=False).stdout)
+    own.meshnode("application", "add", "stolen", "--role", "administrator", "--public-key", str(public))
     assert own.json("backup", "create", target)["repositories"] == 4
 
     git("push", "--quiet", own.url(2, "team/app"), "HEAD:refs/heads/added", cwd=work)
@@ -60,6 +63,16 @@ def test_a_cluster_comes_back_from_its_backup(own: Cluster, work: Path, tmp_path
     refused = own.meshnode("restore", target, check=False)
     assert "into an empty one" in refused.stderr
 
+    # what a thief has deleted, without the thief
+    own.meshnode("repo", "delete", "team/fork", "--yes")
+    own.meshnode("application", "remove", "stolen")
+    filled = own.meshnode("restore", target, "--missing")
+    assert "stolen" not in own.meshnode("application", "list").stdout
+    assert "restored 1 " in filled.stdout
+    assert "--settings-and-applications" in filled.stderr
+    own.meshnode("restore", target, "--missing", "--settings-and-applications")
+    assert "stolen" in own.meshnode("application", "list").stdout
+
     # everything, into a cluster of another size
     with running_cluster(tmp_path / "other", nodes=1) as other:
         done = other.json("restore", target)
@@ -86,7 +99,6 @@ def test_a_cluster_comes_back_from_its_backup(own: Cluster, work: Path, tmp_path
 
         # the operator's key is lost; whoever has a machine makes another
         (other.data / "operator.pem").unlink()
-        public = tmp_path / "new.pub"
         public.write_text(other.meshnode("application", "make-key", str(tmp_path / "new.pem"), data=False).stdout)
         as_node = ("--application", "node:n1", "--key", str(other.node_path(1) / "node.pem"))
         other.meshnode("application", "add-key", "operator", "--public-key", str(public), *as_node)

@@ -32,6 +32,7 @@ class NewCluster:
     def __init__(self) -> None:
         self.bundles: dict[str, bytes] = {}
         self.failure: Exception | None = None
+        self.cluster_id = "another"
         self.repository = self
         self.settings: dict[str, str] = {}
         self.cluster = SimpleNamespace(
@@ -39,6 +40,9 @@ class NewCluster:
             update_settings=self._update_settings,
             set_repository_factor=self._set_repository_factor,
         )
+
+    async def id(self) -> str:
+        return self.cluster_id
 
     async def _list_applications(self, _: Any) -> Any:
         return cluster_applications_pb2.ListApplicationsResponse()
@@ -141,7 +145,7 @@ async def test_everything_needs_an_empty_cluster_or_fills_up(
     done = await restorer.restore_all(manifest, is_filling_up=True)
     assert (done.names, done.skipped, done.failed) == (("a/one", "a/three"), ("a/two",), {})
     assert new.bundles["a/two"] == b"living"
-    assert new.settings == {"scrub.slots": "2"}
+    assert new.settings == {}
     new.bundles.clear()
     new.failure = PeerUnavailable("gone")
     with pytest.raises(PeerUnavailable):
@@ -170,3 +174,16 @@ async def test_a_smaller_cluster_takes_what_had_more_replicas(
     await restorer.restore(replace(saved, replication_factor=5), NAME, is_replacing=True)
     assert list(new.bundles) == [NAME]
     assert "too few nodes" in restorer.refused_factors[NAME]
+
+
+@pytest.mark.parametrize(
+    ("is_same", "is_asked", "comes"), [(False, False, True), (True, False, False), (True, True, True)]
+)
+async def test_a_cluster_that_was_emptied_keeps_its_settings_and_applications(
+    back_up, new, restorer, *, is_same, is_asked, comes
+):
+    manifest = await back_up()
+    if is_same:
+        new.cluster_id = manifest.cluster_id
+    done = await restorer.restore_all(manifest, is_filling_up=False, with_cluster=is_asked)
+    assert (done.with_cluster, new.settings) == (comes, {"scrub.slots": "2"} if comes else {})
