@@ -128,6 +128,10 @@ class Restorer:
 
         await for_each([one for one in repositories if one.name not in taken], restore, at_once=at_once)
         failed |= {f"replication factor of {name}": reason for name, reason in self.refused_factors.items()}
+        for one in manifest.not_saved:
+            if one.name not in taken:
+                what = f"newest state of {one.name}" if one.kept_generation else one.name
+                failed[what] = f"the backup could not save it: {one.reason}"
         skipped = sorted(taken & {one.name for one in repositories})
         return Restored(names=tuple(sorted(done)), skipped=tuple(skipped), failed=failed, with_cluster=with_cluster)
 

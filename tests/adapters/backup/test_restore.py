@@ -187,3 +187,13 @@ async def test_a_cluster_that_was_emptied_keeps_its_settings_and_applications(
         new.cluster_id = manifest.cluster_id
     done = await restorer.restore_all(manifest, is_filling_up=False, with_cluster=is_asked)
     assert (done.with_cluster, new.settings) == (comes, {"scrub.slots": "2"} if comes else {})
+
+
+async def test_a_restore_names_what_the_backup_could_not_save(cluster, back_up, restorer):
+    cluster.add("a/behind")
+    await back_up()
+    cluster.commit("a/behind")
+    cluster.add("a/never")
+    cluster.failures = {name: [Corrupt("damaged object")] * 3 for name in ("a/behind", "a/never")}
+    done = await restorer.restore_all(await back_up(), is_filling_up=False)
+    assert (done.names, sorted(done.failed)) == (("a/behind",), ["a/never", "newest state of a/behind"])
