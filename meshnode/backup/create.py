@@ -201,13 +201,13 @@ class BackupRun:
         self.read = len(changed)
         batch = _Batch(run=self, before=before, lines=lines)
         for look in range(LOOKS):
+            batch.is_last_look = look == LOOKS - 1
             await batch.save([one for one in changed if one.fork_root_id in {"", one.id}])
             await batch.save([one for one in changed if one.fork_root_id not in {"", one.id}])  # they stand on those
             if not batch.gone:
                 break
-            if look < LOOKS - 1:  # deleted, or renamed
-                changed = [one for one in await self.source.list_repositories() if one.id in batch.gone]
-                batch.gone.clear()
+            changed = [one for one in await self.source.list_repositories() if one.id in batch.gone]  # renamed
+            batch.gone.clear()
         return [lines[key] for key in sorted(lines)], sorted(batch.not_saved, key=lambda one: one.name)
 
     async def save(
@@ -319,6 +319,7 @@ class _Batch:
     not_saved: list[NotSaved] = field(default_factory=list)
     gone: set[str] = field(default_factory=set)
     """Repositories whose name led nowhere, or to others."""
+    is_last_look: bool = False
     _kept: set[str] = field(default_factory=set)
     """Repositories that could not be read; what there is of them may be damaged."""
     _silent: int = 0
@@ -339,10 +340,10 @@ class _Batch:
             self._silent = 0
         except StorageFailed:
             raise
-        except RepositoryNotFound:
-            self.gone.add(listed.id)
-            return
         except MeshError as error:
+            if isinstance(error, RepositoryNotFound) and not self.is_last_look:
+                self.gone.add(listed.id)
+                return
             self._silent = self._silent + 1 if isinstance(error, PeerUnavailable) else 0
             if self._silent >= SILENT_MAX:
                 raise
@@ -350,7 +351,7 @@ class _Batch:
             reason = str(error)[:500]
             self.not_saved.append(NotSaved(id=listed.id, name=listed.name, reason=reason, kept_generation=kept))
             self._kept.add(listed.id)
-            saved = old
+            saved = None if old is None else _saved(listed, old.parts)
         if saved is not None:
             line = self.lines[listed.id] = encode_repository(saved)
             await self._note(line)

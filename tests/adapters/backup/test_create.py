@@ -14,7 +14,7 @@ from meshnode.backup.library import Library
 from meshnode.backup.manifest import SavedRepository
 from meshnode.backup.rebuild import Rebuilder
 from meshnode.backup.storage import StorageFailed
-from meshnode.base.errors import Corrupt, PeerUnavailable
+from meshnode.base.errors import Corrupt, PeerUnavailable, RepositoryNotFound
 from meshnode.git.process.command import GitCommands
 from tests.adapters.backup.conftest import HOUR_MS
 from tests.adapters.backup.fake_cluster import FakeCluster, Repository
@@ -290,3 +290,23 @@ async def test_acts_are_stored_once_each(cluster: FakeCluster, back_up: Any) -> 
     second = await back_up()
     assert [stored.count for stored in second.audit] == [1, 1]
     assert [stored.count for stored in (await back_up(parts_max=2)).audit] == [2]
+
+
+async def test_what_is_kept_of_a_renamed_repository_leaves_its_old_name_to_another(cluster, storage, back_up):
+    first = cluster.add("a/one")
+    await back_up()
+    cluster.commit("a/one")
+    cluster.rename("a/one", "a/other")
+    second = cluster.add("a/one")
+    cluster.failures["a/other"] = [Corrupt("damaged object")] * 3
+    await back_up()
+    assert {name: one.id for name, one in (await saved(storage)).items()} == {"a/other": first.id, "a/one": second.id}
+
+
+async def test_a_repository_that_is_listed_and_never_found_is_kept_and_told_of(cluster, storage, back_up):
+    cluster.add("a/one")
+    await back_up()
+    cluster.commit("a/one")
+    cluster.failures["a/one"] = [RepositoryNotFound("no such repository")] * 3
+    assert [(one.name, one.kept_generation) for one in (await back_up()).not_saved] == [("a/one", 1)]
+    assert list(await saved(storage)) == ["a/one"]
