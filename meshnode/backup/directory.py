@@ -28,6 +28,8 @@ CHUNK_BYTES: Final = 1 << 20
 SMALL_BYTES: Final = 256 << 10
 """A file up to this size is written in one go, in one visit of another thread."""
 
+_OF_THE_DISK: Final = "lost+found"
+"""At the top of a file system; only root may look into it."""
 _ADVICE: Final = {
     errno.EACCES: "let the user that runs this write there, or name another directory",
     errno.EPERM: "let the user that runs this write there, or name another directory",
@@ -92,7 +94,7 @@ class DirectoryStorage:
 
     def _walk(self, folder: Path) -> Iterator[StoredFile]:
         for place, folders, files in os.walk(folder, onerror=_fail):
-            folders[:] = [name for name in folders if name != UNFINISHED]
+            folders[:] = [name for name in folders if name not in {UNFINISHED, _OF_THE_DISK}]
             for name in files:
                 path = Path(place, name)
                 yield StoredFile(path.relative_to(self._root).as_posix(), path.stat().st_size)

@@ -19,3 +19,9 @@ async def test_files_that_nobody_finishes_go_after_a_day(tmp_path: Path) -> None
     assert [file async for file in storage.list()] == []
     await storage.delete([])
     assert os.listdir(folder) == ["young"]  # noqa: PTH208
+
+
+async def test_a_disk_of_its_own_counts_as_empty(tmp_path: Path) -> None:
+    (tmp_path / "lost+found").mkdir()
+    (tmp_path / "lost+found" / "#12").touch()
+    assert [file async for file in DirectoryStorage(tmp_path).list()] == []
