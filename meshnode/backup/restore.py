@@ -217,7 +217,11 @@ class Restorer:
         return failed
 
     async def _add_application(self, application: dict[str, Any]) -> None:
-        name, (first, *others) = application["application"], application["public_keys"]
+        """With the keys whose time is not over. Of its two one stays, and comes last; older backups know of no ends."""
+        name, now_ms = application["application"], self.clock.wall_ms()
+        left_s = {key: (at_ms - now_ms) // 1_000 for key, at_ms in application.get("drop_at_ms", {}).items()}
+        staying = [key for key in application["public_keys"] if key not in left_s]
+        first, *others = [key for key, seconds in left_s.items() if seconds > 0] + staying
         await self.source.cluster.add_application(
             cluster_applications_pb2.AddApplicationRequest(
                 application=name, role=f"APPLICATION_ROLE_{application['role'].upper()}", public_key=first
@@ -225,7 +229,9 @@ class Restorer:
         )
         for key in others:
             await self.source.cluster.add_application_key(
-                cluster_applications_pb2.AddApplicationKeyRequest(application=name, public_key=key)
+                cluster_applications_pb2.AddApplicationKeyRequest(
+                    application=name, public_key=key, drop_other_after_s=left_s.get(first, 0)
+                )
             )
 
 

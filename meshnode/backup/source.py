@@ -94,6 +94,7 @@ class ClusterSource:
                     .removeprefix("APPLICATION_ROLE_")
                     .lower(),
                     "public_keys": [key.public_key for key in one.keys],
+                    "drop_at_ms": {key.public_key: key.drop_at_ms for key in one.keys if key.drop_at_ms},
                 }
                 for one in applications.applications
             ],

@@ -36,6 +36,8 @@ def test_a_cluster_comes_back_from_its_backup(own: Cluster, work: Path, tmp_path
     public = tmp_path / "key.pub"
     public.write_text(own.meshnode("application", "make-key", str(tmp_path / "stolen.pem"), data=False).stdout)
     own.meshnode("application", "add", "stolen", "--role", "administrator", "--public-key", str(public))
+    public.write_text(own.meshnode("application", "make-key", str(tmp_path / "next.pem"), data=False).stdout)
+    own.meshnode("application", "add-key", "stolen", "--public-key", str(public), "--drop-other-after", "30d")
     assert own.json("backup", "create", target)["repositories"] == 4
 
     git("push", "--quiet", own.url(2, "team/app"), "HEAD:refs/heads/added", cwd=work)
@@ -71,7 +73,8 @@ def test_a_cluster_comes_back_from_its_backup(own: Cluster, work: Path, tmp_path
     assert "restored 1 " in filled.stdout
     assert "--settings-and-applications" in filled.stderr
     own.meshnode("restore", target, "--missing", "--settings-and-applications")
-    assert "stolen" in own.meshnode("application", "list").stdout
+    (back,) = [one for one in own.json("application", "list") if one["application"] == "stolen"]
+    assert [bool(key["drop_at_ms"]) for key in back["keys"]] == [True, False]
 
     # everything, into a cluster of another size
     with running_cluster(tmp_path / "other", nodes=1) as other:

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -23,6 +24,7 @@ from meshnode.base.errors import (
 )
 from meshnode.base.ids import RepositoryName
 from meshnode.v1 import backup_pb2, cluster_applications_pb2, repository_pb2
+from tests.adapters.backup.conftest import HOUR_MS, START_MS
 from tests.adapters.backup.fake_cluster import FakeCluster, git
 
 
@@ -197,3 +199,23 @@ async def test_a_restore_names_what_the_backup_could_not_save(cluster, back_up, 
     cluster.failures = {name: [Corrupt("damaged object")] * 3 for name in ("a/behind", "a/never")}
     done = await restorer.restore_all(await back_up(), is_filling_up=False)
     assert (done.names, sorted(done.failed)) == (("a/behind",), ["a/never", "newest state of a/behind"])
+
+
+@pytest.mark.parametrize(
+    ("ends", "wanted"),
+    [
+        ({}, ["a", ("b", 0)]),
+        ({"drop_at_ms": {"a": START_MS}}, ["b"]),
+        ({"drop_at_ms": {"b": START_MS + HOUR_MS + 60_000}}, ["b", ("a", 60)]),
+    ],
+)
+async def test_a_key_ends_when_it_was_to(cluster, back_up, new, restorer, *, ends, wanted):
+    application = {"application": "ci", "role": "writer", "public_keys": ["a", "b"], **ends}
+    cluster.describe = AsyncMock(return_value={"settings": {}, "applications": [application]})
+    added = []
+    new.cluster.add_application = AsyncMock(side_effect=lambda one: added.append(one.public_key))
+    new.cluster.add_application_key = AsyncMock(
+        side_effect=lambda one: added.append((one.public_key, one.drop_other_after_s))
+    )
+    await restorer.restore_all(await back_up(), is_filling_up=False)
+    assert added == wanted
