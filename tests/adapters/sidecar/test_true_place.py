@@ -4,19 +4,20 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
-from meshnode.base.errors import Hindered, MeshError
+from meshnode.base.errors import Hindered, MeshError, PeerUnavailable
 from meshnode.base.iterators import once
 from meshnode.git.process.command import GitCommands
 from meshnode.ports import TransportRequest
-from meshnode.sidecar.foreign.hold import folder_modes, is_held, write_held
+from meshnode.sidecar.foreign.hold import folder_modes, give_back, is_held, write_held
 from meshnode.sidecar.foreign.places import FolderPlaces, ListedPlaces
 from meshnode.sidecar.migration.plan import make_plan
 from meshnode.sidecar.migration.table import State
 from meshnode.v1 import migration_pb2, operation_pb2, repository_pb2
-from tests.adapters.sidecar.foreign import git, make_bare, running_cluster, running_sidecar
+from tests.adapters.sidecar.foreign import commit, git, make_bare, running_cluster, running_sidecar
 from tests.adapters.sidecar.test_migration import ended, moved
 
 NAME = "team/app"
@@ -214,3 +215,31 @@ async def test_a_folder_with_several_names_moves_once_under_its_own(tmp_path):
         assert f"another name of {NAME}" in told["app"].reason
         await assert_refused(sidecar, bare, "under another name", "app")
     assert ([one.place.name for one in plan.movable], len(plan.surveys)) == ([NAME], 3)
+
+
+async def test_an_undo_keeps_what_was_written_after_somebody_removed_the_locks(sidecar, bare):
+    before = git("rev-parse", "main", cwd=bare)
+    give_back(bare, {})
+    late = commit(bare, "main", "in the old place")
+    await undo(sidecar)
+    assert git("rev-parse", "main", f"refs/before-undo/{late}", cwd=bare).split() == [before, late]
+    assert not list(bare.rglob("*.lock"))
+
+
+async def test_a_repository_without_references_comes_back(sidecar, bare):
+    await undo(sidecar)
+    git("update-ref", "-d", "refs/heads/main", cwd=bare)
+    await sidecar.parts.cluster.api.repository.delete(repository_pb2.DeleteRequest(name=NAME))
+    await moved(sidecar)
+    await undo(sidecar)
+    assert git("for-each-ref", cwd=bare) == ""
+
+
+async def test_a_cluster_that_did_not_answer_may_have_a_copy(sidecar, tmp_path, monkeypatch):
+    await undo(sidecar)
+    with emptied(tmp_path / "repos"):
+        monkeypatch.setattr(sidecar.parts.cluster, "find", AsyncMock(side_effect=PeerUnavailable("away")))
+        await take_up(sidecar, state=State.QUEUED, repository_id="")
+        await ended(sidecar, "stayed")
+        monkeypatch.undo()
+        await assert_refused(sidecar, make_bare(tmp_path / "work.git"), "has not moved")
