@@ -56,7 +56,9 @@ class MigrationServicer:
         size = page_size_of(request.page_size, default=PAGE_SIZE, largest=PAGE_SIZE_MAX)
         token = parse_page_token(request.page_token)
         wanted = {parse_repository_name(name) for name in request.names}
-        moves = [move for name, move in sorted(table.moves.items()) if not wanted or name in wanted]
+        moves = [
+            self._migrator.as_told(move) for name, move in sorted(table.moves.items()) if not wanted or name in wanted
+        ]
         page = [move for move in moves if token is None or move.name > token.last]
         late = await self._migrator.find_late(page[:size])
         response = pb.GetMigrationStatusResponse(

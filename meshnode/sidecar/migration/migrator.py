@@ -179,6 +179,10 @@ class Migrator:
         self._changed.set()
         return moves
 
+    def as_told(self, move: Move) -> Move:
+        """For people an undo goes on after it is written down, until other programs can write again."""
+        return replace(move, state=State.UNDOING) if move.state is State.UNDONE and move.name in self._running else move
+
     async def find_late(self, moves: Sequence[Move]) -> list[list[str]]:
         """For each, the references that another program made in the old place after the switch."""
 

@@ -243,3 +243,17 @@ async def test_a_cluster_that_did_not_answer_may_have_a_copy(sidecar, tmp_path, 
         await ended(sidecar, "stayed")
         monkeypatch.undo()
         await assert_refused(sidecar, make_bare(tmp_path / "work.git"), "has not moved")
+
+
+async def test_an_undo_is_not_told_as_done_while_its_locks_are_there(sidecar, monkeypatch):
+    put, told = sidecar.parts.table.put, []
+
+    async def put_and_ask(move):
+        await put(move)
+        told.extend(
+            (await sidecar.api.migration.get_migration_status(migration_pb2.GetMigrationStatusRequest())).counts
+        )
+
+    monkeypatch.setattr(sidecar.parts.table, "put", put_and_ask)
+    await undo(sidecar)
+    assert told == ["undoing", "undoing"]
