@@ -99,7 +99,7 @@ class SidecarParts:
         self.diffs = DiffProcesses(self.commands, self.views, deadline_ms=DEADLINE_MS, niceness=NICENESS)
         self.table = MoveTable(catalog, self.clock)
         self.repositories = ForeignRepositories(
-            places, self.views, self.commands, self.objects, self.clock, moves=self.table
+            places, self.views, self.commands, self.objects, self.clock, has_held=self.table.has_held
         )
         self.contents = GitContents(self.queries)
         self.supervisor = Supervisor()

@@ -72,20 +72,22 @@ class SidecarRepositories:
         return repository_pb2.ExistsResponse(exists=await self._repositories.find_place(name) is not None)
 
     async def list(self, request: repository_pb2.ListRequest, _: Call) -> Answer:
-        """Names in byte order, of both places."""
+        """Names in byte order, of both places. A page is short by those that have moved and are not in the cluster any more."""
         size = page_size_of(request.page_size, default=100, largest=1_000)
         token = parse_page_token(request.page_token)
         after = "" if token is None else token.last
         found: set[str] = set(await self._repositories.list_names(request.prefix[:PREFIX_CHARS_MAX], after, size + 1))
+        gone = set(filter(self._switchboard.has_moved, found))
         if self._switchboard.cluster is not None:
             asked = repository_pb2.ListRequest(prefix=request.prefix, page_size=size, page_token=request.page_token)
             there = await self._switchboard.cluster.api.repository.list(asked)
             found.update(there.names)
+            gone.difference_update(there.names)
             has_more = bool(there.next_page_token)
         else:
             has_more = False
         names = sorted(found, key=str.encode)
-        response = repository_pb2.ListResponse(names=names[:size])
+        response = repository_pb2.ListResponse(names=[name for name in names[:size] if name not in gone])
         if len(names) > size or (has_more and names):
             response.next_page_token = format_page_token(PageToken(Generation(0), names[:size][-1]))
         return response

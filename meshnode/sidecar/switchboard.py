@@ -60,6 +60,10 @@ class Switchboard:
         await Copies(self._table, self.cluster).check_none(name)
         return self.cluster
 
+    def has_moved(self, name: str) -> bool:
+        """Whether the old place says nothing of that name any more."""
+        return self._table.is_in_cluster(name)
+
     def writing(self, name: RepositoryName) -> AbstractAsyncContextManager[None]:
         """Around a write: the repository's place does not change meanwhile. Raises Overloaded: it takes too long to change."""
         return self._gate.writing(name)

@@ -11,8 +11,9 @@ goes back, which is what pages of a listing and clients that ask for what they h
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import islice
-from typing import Final, Protocol
+from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Hindered, InvalidRequest, NotServed, RepositoryNotFound
@@ -42,25 +43,21 @@ PEELED_MAX: Final = 200_000
 """Tag objects of which is remembered what they lead to; their ids say that for ever."""
 
 
-class Moves(Protocol):
-    """What this sidecar has done with repositories: `migration.table.MoveTable`."""
-
-    def is_in_cluster(self, name: str) -> bool:
-        """Whether the cluster answers for the name."""
-        ...
-
-    def has_held(self, name: RepositoryName) -> bool:
-        """Whether a switch of that name has ever begun."""
-        ...
-
-
 class ForeignRepositories:
     """Repositories as they lie on the disk now."""
 
     def __init__(
-        self, places: Places, views: Views, commands: GitCommands, objects: Objects, clock: Clock, *, moves: Moves
+        self,
+        places: Places,
+        views: Views,
+        commands: GitCommands,
+        objects: Objects,
+        clock: Clock,
+        *,
+        has_held: Callable[[RepositoryName], bool],
     ) -> None:
-        self._moves = moves
+        """`has_held`: whether this sidecar may be who holds the references of a name."""
+        self._has_held = has_held
         self._places = places
         self._views = views
         self._commands = commands
@@ -80,7 +77,7 @@ class ForeignRepositories:
                 raise storage_failed(error) from error
 
         place, is_frozen = await on_disk(find)
-        if is_frozen and not self._moves.has_held(name):
+        if is_frozen and not self._has_held(name):
             raise Hindered(LEFT_BEHIND, name=name)
         return place
 
@@ -124,13 +121,11 @@ class ForeignRepositories:
         return None
 
     async def list_names(self, prefix: str, after: str, limit: int) -> list[RepositoryName]:
-        """Names in byte order; those that no client could ask for are left out, and those that have moved."""
+        """Names in byte order; those that no client could ask for are left out."""
         return await on_disk(self._list, prefix, after, limit)
 
     def _list(self, prefix: str, after: str, limit: int) -> list[RepositoryName]:
-        places = (
-            one for one in self._places.walk(prefix=prefix, after=after) if not self._moves.is_in_cluster(one.name)
-        )
+        places = self._places.walk(prefix=prefix, after=after)
         return list(islice((name for place in places if (name := usable_name(place.name)) is not None), limit))
 
     async def _snapshot(self, opened: View) -> RefsSnapshot:

@@ -257,3 +257,22 @@ async def test_an_undo_is_not_told_as_done_while_its_locks_are_there(sidecar, mo
     monkeypatch.setattr(sidecar.parts.table, "put", put_and_ask)
     await undo(sidecar)
     assert told == ["undoing", "undoing"]
+
+
+async def test_a_page_of_names_does_not_look_at_all_that_have_moved(sidecar, tmp_path, monkeypatch):
+    names = [f"a/{number}" for number in range(8)]
+    for name in names:
+        make_bare(tmp_path / "repos" / f"{name}.git", commits=0)
+    (tmp_path / "names").write_text("".join(f"{name},{name}\n" for name in names))
+    await moved(sidecar)
+    for name in names[2:5]:
+        await sidecar.api.repository.delete(repository_pb2.DeleteRequest(name=name))
+    looked, listed, asked = [], [], repository_pb2.ListRequest(page_size=2)
+    monkeypatch.setattr("meshnode.sidecar.foreign.places.is_repository", lambda path: looked.append(path) or True)
+    while not listed or asked.page_token:
+        looked.clear()
+        page = await sidecar.api.repository.list(asked)
+        assert len(looked) <= 3
+        listed += page.names
+        asked.page_token = page.next_page_token
+    assert listed == [*names[:2], *names[5:], NAME]
