@@ -10,8 +10,8 @@ from typing import Final
 
 from meshnode.base.ids import HEAD, RefName, RefValue, symbolic_target
 from meshnode.core.refs import find_directory_conflict
-from meshnode.sidecar.foreign.hold import find_late, is_held, take_hold, write_held
-from meshnode.sidecar.foreign.refs import read_files
+from meshnode.sidecar.foreign.hold import find_late, folder_modes, give_back, is_held, take_hold, write_held
+from meshnode.sidecar.foreign.refs import FoundRefs, read_files
 from meshnode.sidecar.foreign.view import View
 from meshnode.sidecar.migration.survey import content_of
 
@@ -23,10 +23,19 @@ def write_undone(view: View, there: Mapping[RefName, RefValue]) -> tuple[str, ..
     """Do it, when the objects are in place; notes for the operator. Blocks; repeatable. Raises Overloaded: as `take_hold`."""
     found = read_files(view.git_dir, view.object_format)
     late = set(find_late(view.git_dir))
-    if not is_held(view.git_dir):  # somebody has removed the locks
-        take_hold(view.git_dir, view.object_format)
-        before, found = found, read_files(view.git_dir, view.object_format)
-        late |= found.refs.keys() - before.refs.keys()
+    if is_held(view.git_dir):
+        return _write(view, there, found, late)
+    modes = folder_modes(view.git_dir)  # somebody has removed the locks
+    take_hold(view.git_dir, view.object_format)
+    try:
+        held = read_files(view.git_dir, view.object_format)
+        return _write(view, there, held, late | (held.refs.keys() - found.refs.keys()))
+    except BaseException:
+        give_back(view.git_dir, modes)  # else the next attempt would take nothing for late
+        raise
+
+
+def _write(view: View, there: Mapping[RefName, RefValue], found: FoundRefs, late: set[str]) -> tuple[str, ...]:
     brought, names = content_of(found).refs, sorted(there)
     wanted = dict(there)
     for name, value in found.refs.items():

@@ -217,10 +217,16 @@ async def test_a_folder_with_several_names_moves_once_under_its_own(tmp_path):
     assert ([one.place.name for one in plan.movable], len(plan.surveys)) == ([NAME], 3)
 
 
-async def test_an_undo_keeps_what_was_written_after_somebody_removed_the_locks(sidecar, bare):
+@pytest.mark.parametrize("fails_first", [False, True])
+async def test_an_undo_keeps_what_was_written_after_somebody_removed_the_locks(sidecar, bare, fails_first):
     before = git("rev-parse", "main", cwd=bare)
     give_back(bare, {})
     late = commit(bare, "main", "in the old place")
+    if fails_first:
+        (bare / "packed-refs.tmp").mkdir()
+        await take_up(sidecar, state=State.UNDOING)
+        await ended(sidecar, "moved")
+        (bare / "packed-refs.tmp").rmdir()
     await undo(sidecar)
     assert git("rev-parse", "main", f"refs/before-undo/{late}", cwd=bare).split() == [before, late]
     assert not list(bare.rglob("*.lock"))
