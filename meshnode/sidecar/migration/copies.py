@@ -27,8 +27,10 @@ class Copies:
 
     async def may_have_unnoted(self, move: Move, error: MeshError) -> bool:
         """Whether a move that ends with `error` may leave a copy whose id was never written down."""
-        if move.repository_id or isinstance(error, InvalidRequest | RepositoryExists):
+        if move.repository_id or isinstance(error, RepositoryExists):
             return False
+        if isinstance(error, InvalidRequest):  # this attempt has made none
+            return move.may_have_copy
         try:
             return bool(await self._cluster.id_of(move.name))
         except MeshError:

@@ -282,3 +282,12 @@ async def test_a_page_of_names_does_not_look_at_all_that_have_moved(sidecar, tmp
         listed += page.names
         asked.page_token = page.next_page_token
     assert listed == [*names[:2], *names[5:], NAME]
+
+
+async def test_an_obstacle_in_the_old_place_says_nothing_of_an_earlier_copy(sidecar, bare, tmp_path):
+    await undo(sidecar)
+    (bare / "shallow").write_text(git("rev-parse", "main", cwd=bare) + "\n")
+    await take_up(sidecar, state=State.QUEUED, repository_id="", may_have_copy=True)
+    await ended(sidecar, "stayed")
+    with emptied(tmp_path / "repos"):
+        await assert_refused(sidecar, make_bare(tmp_path / "work.git"), "has not moved")
