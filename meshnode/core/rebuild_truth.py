@@ -16,7 +16,7 @@ from meshnode.core.accounts import ReplicaAccount
 from meshnode.core.participant import Position, published_path
 from meshnode.core.partition import Partition
 from meshnode.core.quorum import has_quorum
-from meshnode.core.record import Record, RepositoryState
+from meshnode.core.record import Record, RepositoryState, consistent_nodes
 from meshnode.core.refs import EMPTY_DIGEST
 from meshnode.core.round import Round, WriteKind
 
@@ -115,7 +115,7 @@ def is_newer(truth: Truth | None, record: Record, held: Holders, partition: Part
     """Whether what disks prove was published after what a catalog says.
 
     A higher generation is not newer where it is of another line of rounds: the replicas that have it were given up, and a
-    quorum has gone on without them.
+    quorum has gone on without them. A replica that the record believes in was not given up.
     """
     if truth is None or truth.position.generation <= record.generation:
         return False
@@ -123,6 +123,8 @@ def is_newer(truth: Truth | None, record: Record, held: Holders, partition: Part
     for one in held.values():
         if one.position == truth.position and len(one.recent) > age:
             return one.recent[-1 - age] == record.round_id
+    if any(node in held and held[node].generation > record.generation for node in consistent_nodes(record, partition)):
+        return True
     there = Position(record.generation, record.round_id)
     staying = [node for node, one in held.items() if one.position == there and not stands_at(one, truth)]
     return not has_quorum(staying, partition.replicas)

@@ -562,12 +562,20 @@ def test_a_repository_that_the_backup_does_not_know_comes_back_and_one_that_was_
 @pytest.mark.parametrize("lone", [12, 60])
 def test_a_replica_that_was_given_up_does_not_undo_what_a_quorum_wrote_since(lone: int) -> None:
     """The catalog was made again without n3, which comes back with a higher generation of another line."""
-    record = a_record(10)
+    record = a_record(10, inconsistent=frozenset({N3}))
     (decision,) = update(
         restored(record), node(N1, replica(10)), node(N2, replica(10)), node(N3, replica(lone, mark="f"))
     ).decisions
-    assert decision.record == replace(record, inconsistent=frozenset({N3}))
+    assert decision.record == record
     assert "another line" in decision.doubts[-1]
+
+
+@pytest.mark.parametrize("lone", [12, 60])
+def test_one_survivor_outweighs_two_disks_that_came_back_with_the_catalog(lone: int) -> None:
+    (decision,) = update(
+        restored(a_record(10)), node(N1, replica(10)), node(N2, replica(10)), node(N3, replica(lone))
+    ).decisions
+    assert (decision.record.generation, decision.record.inconsistent) == (lone, {N1, N2})
 
 
 def test_replicas_that_moved_after_the_backup_are_where_they_are() -> None:
