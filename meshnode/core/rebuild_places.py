@@ -93,7 +93,9 @@ def place_replicas(
     """
     has: dict[PartitionId, Counter[NodeId]] = defaultdict(Counter)
     alone: set[tuple[PartitionId, NodeId]] = set()
-    for there in truth_places:
+    holders: dict[PartitionId, list[set[NodeId]]] = defaultdict(list)
+    for there in filter(None, truth_places):
+        holders[there[0][0]].append({node for _, node in there})
         for number, node in there:
             has[number][node] += 1
         if all(number in readers.get(node, ()) for number, node in there):
@@ -115,12 +117,17 @@ def place_replicas(
                 f" {partition.factor}, the nodes that have a copy; `meshnode repo factor` changes it"
             )
         is_as_many = partition.factor in {None, len(partition.replicas)} or layout.is_restored
-        is_there = not counted or not counted.keys().isdisjoint(partition.accountable)
+        is_there = not any(some.isdisjoint(partition.accountable) for some in holders[number])
         if is_there and is_as_many and set(counted) <= {*partition.accountable, *partition.leaving}:
             placed.append(_with_read_replicas(partition, reading))
             continue
         ranked = sorted(counted, key=lambda node: (-counted[node], node not in partition.replicas, node))
         nodes = tuple(dict.fromkeys([*ranked, *partition.replicas]))[: partition.factor or layout.factor]
+        for some in holders[
+            number
+        ]:  # more than the factor, if need be: moves take them away when the others have it all
+            if some.isdisjoint(nodes):
+                nodes += (next(node for node in ranked if node in some),)
         elsewhere = replace(partition, replicas=nodes, joining=(), listed=(), leaving=(), target=())
         placed.append(_with_read_replicas(elsewhere, reading))
         moved.append(

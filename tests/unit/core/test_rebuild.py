@@ -595,3 +595,18 @@ def test_a_repository_that_no_disk_has_is_told_and_keeps_no_name_that_another_on
     told = next(decision for decision in plan.decisions if decision.record.repository == other)
     assert told.record.inconsistent == {N1, N2, N3}
     assert "no disk" in told.doubts[0]
+
+
+@given(st.lists(st.sets(st.sampled_from([N1, N2, N3, N4, N5]), min_size=1), max_size=8), st.integers(1, 3))
+def test_every_repository_keeps_a_replica_that_has_it_however_low_the_factor(holders, factor: int) -> None:
+    keys = [ReplicaKey(KEY.home, RepositoryId(f"{number:032x}")) for number in range(len(holders))]
+    accounts = [
+        node(name, *(replica(5 if name in some else 4, key=key) for key, some in zip(keys, holders, strict=True)))
+        for name in (N1, N2, N3, N4, N5)
+    ]
+    planned = [replace(one, replicas=one.replicas[:factor]) for one in PLANNED]
+    moving = [replace(one, joining=(N4,), leaving=(N5,)) for one in planned]
+    for catalog in (None, restored(partitions=planned), restored(partitions=moving)):
+        found = plan_rebuild(accounts, planned, factor=factor, restored=catalog)
+        partition = found.partition(KEY.home)
+        assert all(set(partition.accountable) - one.record.inconsistent for one in found.decisions)
