@@ -41,7 +41,7 @@ class Outcome:
 
 
 def print_plan(outcome: Outcome, *, is_json: bool) -> None:
-    """Show the decisions, and what is not to be had any more; of a catalog that was there, only what it did not say."""
+    """Show the decisions, and what is not to be had any more; of a catalog that was there, what it did not say, and doubts."""
     plan = outcome.plan
     if is_json:
         print_json(_describe(outcome))
@@ -66,7 +66,7 @@ def print_plan(outcome: Outcome, *, is_json: bool) -> None:
     )
     for doubt in plan.doubts:
         print_note(f"doubt: {doubt}")
-    for decision in shown:
+    for decision in plan.decisions:
         for doubt in decision.doubts:
             print_note(f"doubt: {_name(decision)}: {doubt}")
         if decision.doubts:

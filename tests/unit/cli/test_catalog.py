@@ -173,3 +173,11 @@ def test_up_puts_no_empty_catalog_under_nodes_with_repositories(stopped: Layout)
     refused = run_cli("up", "--data", stopped.data, "--detach")
     assert refused.exit_code == ExitCode.REFUSED
     assert "catalog rebuild" in refused.output
+
+
+def test_doubts_are_told_also_where_the_catalog_stays_as_it_is(stopped: Layout) -> None:
+    shutil.rmtree(stopped.node_directory(local_node_id(2)) / "repositories" / "5")
+    for _ in range(2):
+        done = run_cli("catalog", "rebuild", "--data", stopped.data)
+        assert "doubt: demo/one: " in done.stderr
+    assert "(0 keys written)" in done.stdout
