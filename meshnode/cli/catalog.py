@@ -140,7 +140,7 @@ def rebuild(
             plan=plan,
             nodes=[account.node for account in accounts],
             given_up=given_up,
-            changes=changes,
+            changed=None if changes is None else {one.key for one in changes},
             written=written,
             shared=shared,
             missing=list_missing(cluster, shared) if now is None else list_missing_since_backup(),

@@ -16,7 +16,6 @@ from meshnode.core.rebuild import Decision, RebuildPlan
 from meshnode.core.record import RepositoryState, consistent_nodes
 from meshnode.core.shared_settings import SharedSettings
 from meshnode.core.soft_delete import is_soft_deleted, name_before_delete
-from meshnode.ports import Delete, Put
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -27,8 +26,8 @@ class Outcome:
     nodes: Sequence[NodeId]
     """Nodes whose disks were heard."""
     given_up: Sequence[str]
-    changes: Sequence[Put | Delete] | None
-    """What a catalog that is there does not say yet; None where there was none."""
+    changed: set[str] | None
+    """Keys of what a catalog that is there does not say yet; None where there was none."""
     written: int | None
     """Keys; None: nothing was to be written."""
     shared: SharedSettings | None
@@ -36,8 +35,7 @@ class Outcome:
 
     def is_changed(self, decision: Decision) -> bool:
         """Whether the catalog did not have the repository so."""
-        key = record_key(decision.record.repository)
-        return self.changes is None or any(one.key == key for one in self.changes)
+        return self.changed is None or record_key(decision.record.repository) in self.changed
 
 
 def print_plan(outcome: Outcome, *, is_json: bool) -> None:
@@ -47,7 +45,7 @@ def print_plan(outcome: Outcome, *, is_json: bool) -> None:
         print_json(_describe(outcome))
         return
     shown = [decision for decision in plan.decisions if outcome.is_changed(decision)]
-    is_new = outcome.changes is None
+    is_new = outcome.changed is None
     print_table(
         ["name", "id", "state", "generation", "consistent", "listed", "why"],
         [
