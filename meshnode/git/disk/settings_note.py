@@ -5,9 +5,11 @@ They are in no replica. With the catalog lost, the note with the highest version
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from meshnode.base.errors import Corrupt
 from meshnode.core.shared_settings import SharedSettings, decode_shared_settings
 from meshnode.git.disk.files import read_file, write_durable
 
@@ -15,7 +17,13 @@ NAME: Final = "cluster-settings.json"
 
 
 def write_settings_note(data: Path, entry: bytes) -> None:
-    """Keep the catalog's entry as it is. Raises OSError as `git.disk` does."""
+    """Keep the catalog's entry as it is, unless it is from before the note: the catalog came back from a backup then, and
+    its rebuild needs the note. Raises OSError as `git.disk` does.
+    """
+    with suppress(Corrupt):
+        noted, heard = read_settings_note(data), decode_shared_settings(entry)
+        if noted is not None and heard.version < noted.version and heard.changed_at_ms <= noted.changed_at_ms:
+            return
     write_durable(data / NAME, entry)
 
 

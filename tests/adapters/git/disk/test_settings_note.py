@@ -24,3 +24,13 @@ def test_what_is_no_note_is_corrupt(tmp_path: Path) -> None:
     (tmp_path / NAME).write_text("{}")
     with pytest.raises(Corrupt):
         read_settings_note(tmp_path)
+
+
+def test_settings_out_of_a_backup_leave_the_note_alone_until_they_are_changed(tmp_path: Path) -> None:
+    (tmp_path / NAME).write_text("half a no")
+    write_settings_note(tmp_path, encode_shared_settings(SETTINGS))
+    write_settings_note(tmp_path, encode_shared_settings(SharedSettings(version=1, changed_at_ms=5)))
+    assert read_settings_note(tmp_path) == SETTINGS
+    changed = SharedSettings(version=2, changed_at_ms=9)
+    write_settings_note(tmp_path, encode_shared_settings(changed))
+    assert read_settings_note(tmp_path) == changed
