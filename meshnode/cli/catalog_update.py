@@ -8,21 +8,36 @@ was interrupted is ended by the next. Whatever only a catalog has, configuration
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
-from meshnode.base.errors import CatalogUnavailable, OutcomeUnknown
-from meshnode.base.ids import NodeId
+from meshnode.base.errors import CatalogUnavailable, Corrupt, OutcomeUnknown
+from meshnode.base.ids import NodeId, RepositoryId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.cli.local import Begin
 from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.cli.refill import BATCH, entries_of
 from meshnode.core.cluster import ClusterSettings, decode_settings, encode_settings
-from meshnode.core.keys import CLUSTER, NAMES, NODES, PARTITIONS, POSITIONS, RECORDS, SETTINGS, node_key
+from meshnode.core.keys import (
+    CLUSTER,
+    CONFIGS,
+    MIRROR_STATES,
+    NAMES,
+    NODES,
+    PARTITIONS,
+    POSITIONS,
+    RECORDS,
+    SETTINGS,
+    config_key,
+    mirror_key,
+    node_key,
+)
 from meshnode.core.nodes import Node, decode_node, encode_node
 from meshnode.core.partition import decode_partition, encode_partition
 from meshnode.core.rebuild import RebuildPlan, Restored
 from meshnode.core.record import decode_record, encode_record
+from meshnode.core.repository_config import decode_repository_config, detached, encode_repository_config
 from meshnode.core.shared_settings import SharedSettings, decode_shared_settings
 from meshnode.engine.ground.ranges import read_all
 from meshnode.ports import Catalog, Compare, Delete, Entry, Put
@@ -59,7 +74,8 @@ async def read_now(catalog: Catalog, cluster_id: str) -> CatalogNow | None:
             advice="name the directory of that cluster with --data, or remove that catalog for good first",
             exit_code=ExitCode.REFUSED,
         )
-    found = {prefix: await read_all(catalog, prefix) for prefix in (RECORDS, NAMES, PARTITIONS, NODES)}
+    prefixes = (RECORDS, NAMES, PARTITIONS, NODES, CONFIGS, MIRROR_STATES)
+    found = {prefix: await read_all(catalog, prefix) for prefix in prefixes}
     partitions = [decode_partition(entry.value) for entry in found[PARTITIONS]]
     if len([one for one in partitions if one.family is None]) != known.partition_count:
         raise CommandError(
@@ -75,7 +91,11 @@ async def read_now(catalog: Catalog, cluster_id: str) -> CatalogNow | None:
         settings=known,
         nodes={node.node: node for node in nodes},
         shared=None if shared is None else decode_shared_settings(shared.value),
-        restored=Restored(partitions=partitions, records={record.repository: record for record in records}),
+        restored=Restored(
+            partitions=partitions,
+            records={record.repository: record for record in records},
+            mirrors=set(_mirrors(found[CONFIGS])),
+        ),
         entries=entries if shared is None else entries | {SETTINGS: shared},
     )
 
@@ -100,7 +120,22 @@ def plan_writes(
     gone = [key for key in now.entries if key.startswith(NAMES) and key not in wanted]
     gone += [key for key in (POSITIONS,) if key in now.entries]  # of an epoch that may have ended since the backup
     changed = [key for key, value in wanted.items() if key not in now.entries or _plain(now.entries[key]) != value]
-    return [*(Delete(key) for key in gone), *(Put(key, wanted[key]) for key in changed)]
+    return [*_detachments(now, plan), *(Delete(key) for key in gone), *(Put(key, wanted[key]) for key in changed)]
+
+
+def _mirrors(configs: Sequence[Entry]) -> Iterator[RepositoryId]:
+    for entry in configs:
+        with suppress(Corrupt):  # no node follows what it cannot read
+            if decode_repository_config(entry.value).mirror_of:
+                yield RepositoryId(entry.key.removeprefix(CONFIGS))
+
+
+def _detachments(now: CatalogNow, plan: RebuildPlan) -> Iterator[Put | Delete]:
+    """To be written before the records: after them, a second run would see no reason."""
+    for repository in (one.record.repository for one in plan.decisions if one.is_detached):
+        entry = now.entries[config_key(repository)]
+        yield Delete(mirror_key(repository))
+        yield Put(entry.key, encode_repository_config(detached(decode_repository_config(entry.value))))
 
 
 async def write_changes(catalog: Catalog, now: CatalogNow, writes: Sequence[Put | Delete], *, begin: Begin) -> int:

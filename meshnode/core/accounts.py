@@ -63,6 +63,8 @@ class ReplicaAccount:
     `digest_on_disk` is then that of the references without it."""
     is_head_chosen: bool = False
     """Whether the rounds that it knows say that somebody chose the default branch."""
+    is_only_mirrored: bool = False
+    """Whether those rounds show that it would lose nothing by following a server (`core/mirrors.py`)."""
     trouble: str = ""
     """Why its files cannot be believed; "" where they can."""
 
@@ -176,6 +178,7 @@ def _replica_json(replica: ReplicaAccount) -> dict[str, Any]:
         "prepared": [json.loads(encode_round(round_)) for round_ in replica.prepared],
         "begun": replica.begun,
         **({"is_head_chosen": True} if replica.is_head_chosen else {}),
+        **({"is_only_mirrored": True} if replica.is_only_mirrored else {}),
         "trouble": _writable(replica.trouble),
     }
 
@@ -197,5 +200,6 @@ def _replica_of(fields: Fields) -> ReplicaAccount:
         prepared=tuple(decode_round(json.dumps(one).encode()) for one in fields.items("prepared")),
         begun=fields.optional("begun", parse_round_id),
         is_head_chosen=fields.has("is_head_chosen") and fields.truth("is_head_chosen"),
+        is_only_mirrored=fields.has("is_only_mirrored") and fields.truth("is_only_mirrored"),
         trouble=fields.text("trouble"),
     )

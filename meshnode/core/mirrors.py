@@ -5,11 +5,18 @@ That a repository is a mirror, and of what, its configuration says (`core/reposi
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import Final
+
 from meshnode.base.ids import NodeId, parse_node_id
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.decoding import decode
 from meshnode.core.formats import MIRRORS
 from meshnode.core.keys import encode_json
+from meshnode.core.round import Round, WriteKind
+
+MIRROR_ACTOR: Final = "mirror"
+"""Who writes to a mirror. A user may have this name too, but pushes have request keys."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -21,6 +28,15 @@ class MirrorState:
     """Why the repository could not be brought up to date; "" where it is."""
     since_ms: int
     """Wall clock of the first look that ended so."""
+
+
+def is_only_mirrored(rounds: Iterable[Round]) -> bool:
+    """Whether a repository's last rounds show that nobody has written to it, other than by following a server."""
+    writes = [one for one in rounds if one.kind is not WriteKind.RENAME]
+    return bool(writes) and all(
+        one.kind is WriteKind.CREATE or (one.actor, one.request_key, one.shares) == (MIRROR_ACTOR, "", ())
+        for one in writes
+    )
 
 
 def encode_mirror_state(state: MirrorState) -> bytes:

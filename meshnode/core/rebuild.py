@@ -18,7 +18,7 @@ Source: docs/adr/0009-rebuilding-a-lost-catalog.md.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -57,6 +57,8 @@ class Decision:
     """What each member and each holder has, in words."""
     doubts: tuple[str, ...] = ()
     """What an operator should know before anything is written."""
+    is_detached: bool = False
+    """Whether it is to follow no server any more, though a restored catalog says so."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -82,6 +84,7 @@ class Restored:
     partitions: Sequence[Partition]
     """Partitions by number."""
     records: Mapping[RepositoryId, Record]
+    mirrors: Collection[RepositoryId] = ()
 
 
 def plan_rebuild(
@@ -139,6 +142,8 @@ def plan_rebuild(
         )
         for repository in sorted(truths)
     ]
+    if restored is not None:
+        decisions = [_with_mirror(one, restored, holders[one.record.repository]) for one in decisions]
     decisions += [
         _on_no_disk(record, by_number[record.partition], heard)
         for repository, record in sorted(records.items())
@@ -200,6 +205,20 @@ def _with_catalog(decision: Decision, record: Record | None, proved: Truth | Non
     return replace(
         decision, record=merged, reason=f"generation {record.generation}, as the catalog says", doubts=doubts
     )
+
+
+def _with_mirror(decision: Decision, restored: Restored, held: Holders) -> Decision:
+    """A mirror may have been detached since the backup: following its server again would undo what was pushed."""
+    record, before = decision.record, restored.records.get(decision.record.repository)
+    if record.repository not in restored.mirrors or before is None or before.round_id == record.round_id:
+        return decision
+    truth = truth_of_record(record)
+    if truth is None or not record.is_live:
+        return replace(decision, is_detached=True)
+    if any(one.is_only_mirrored and stands_at(one, truth) for one in held.values()):
+        return decision
+    doubt = "it was a mirror at the backup, and may have been pushed to since: it is detached"
+    return replace(decision, is_detached=True, doubts=(*decision.doubts, doubt))
 
 
 def _on_no_disk(record: Record, partition: Partition, heard: set[NodeId]) -> Decision:

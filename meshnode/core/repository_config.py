@@ -125,6 +125,11 @@ def plan_config(config: RepositoryConfig, changes: Mapping[str, str], unset: Seq
     return config if after == config else replace(after, version=config.version + 1)
 
 
+def detached(config: RepositoryConfig) -> RepositoryConfig:
+    """The configuration of a mirror that follows its server no more."""
+    return replace(config, version=config.version + 1, mirror_of="")
+
+
 def is_deletion_denied(config: RepositoryConfig, edit: RefEdit) -> bool:
     """Whether the edit deletes a branch that may not be."""
     return config.denies_deletes and edit.new is None and edit.old is not None and edit.name.startswith(BRANCHES)

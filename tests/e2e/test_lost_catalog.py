@@ -19,7 +19,8 @@ from tests.e2e.waiting import wait_until
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with running_cluster(tmp_path / "mesh") as running:
+    environment = {"MESHNODE_IMPORTS__ALLOWED_NETWORKS": "127.0.0.1", "MESHNODE_IMPORTS__MIRROR_INTERVAL_MS": "1000"}
+    with running_cluster(tmp_path / "mesh", environment=environment) as running:
         yield running
 
 
@@ -112,14 +113,23 @@ def test_a_lost_catalog_is_rebuilt_from_the_disks_and_everything_heals(cluster: 
 def test_a_restored_backup_is_noticed_and_brought_up_to_what_the_disks_have(
     cluster: Cluster, work: Path, tmp_path: Path
 ) -> None:
-    for name in ("team/one", "team/old", "team/gone", "team/still"):
+    for name in ("team/one", "team/old", "team/gone", "team/still", "team/source"):
         git("push", "--quiet", cluster.url(1, name), "main", cwd=work)
         cluster.wait_consistent(name)
     cluster.meshnode("repo", "config", "team/one", "set", "receive.denyDeletes=true")
+    for name in ("team/detached", "team/mirror"):
+        cluster.meshnode("repo", "import", "--mirror", cluster.url(1, "team/source"), name)
+    cluster.meshnode("cluster", "settings", "set", "scrub.slots=2")
     backup = tmp_path / "catalog.bak"
     copy_database(cluster.data / "catalog.db", backup)
+    cluster.meshnode("cluster", "settings", "set", "scrub.slots=3")
+    wait_until(lambda: settings_version(cluster) == [2, 2, 2], what="every node has heard of it")
+    git("push", "--quiet", cluster.url(1, "team/source"), "main:topic", cwd=work)
+    wait_until(lambda: "refs/heads/topic" in list_refs(cluster.url(1, "team/mirror")), what="the mirror follows")
+    cluster.meshnode("repo", "detach", "team/detached")
     tip = commit(work, "after the backup")
-    cluster.kill_at_rest(3)  # its replicas are what the backup says
+    git("push", "--quiet", cluster.url(1, "team/detached"), "main", cwd=work)
+    cluster.kill_at_rest(3)
     git("push", "--quiet", cluster.url(1, "team/one"), "main", cwd=work)
     git("push", "--quiet", cluster.url(2, "team/new"), "main", cwd=work)
     cluster.meshnode("repo", "rename", "team/old", "team/renamed")
@@ -134,7 +144,7 @@ def test_a_restored_backup_is_noticed_and_brought_up_to_what_the_disks_have(
     assert "catalog rebuild --dry-run" in refused.stderr
     planned = cluster.json("catalog", "rebuild", "--dry-run")
     changed = {one["name"] for one in planned["repositories"] if one["changed"]}
-    assert changed == {"team/one", "team/new", "team/renamed", "team/old", "team/gone"}
+    assert changed == {*names, "team/gone"} - {"team/still"}
     assert cluster.json("catalog", "rebuild")["keys_written"] > 0
     assert cluster.json("catalog", "rebuild")["keys_written"] == 0
 
@@ -146,6 +156,10 @@ def test_a_restored_backup_is_noticed_and_brought_up_to_what_the_disks_have(
     for node in cluster.numbers:
         assert list_refs(cluster.url(node, "team/one"))["refs/heads/main"] == tip
     assert "true" in cluster.meshnode("repo", "config", "team/one").stdout, "what only the catalog had is there"
+    assert [one["name"] for one in cluster.json("repo", "mirrors")] == ["team/mirror"]
+    assert list_refs(cluster.url(1, "team/detached"))["refs/heads/main"] == tip
+    assert any("detached" in doubt for doubt in by_name(planned)["team/detached"]["doubts"])
+    assert settings_version(cluster) == [2, 2, 2], "the start that came too early has left the nodes' notes alone"
 
 
 def copy_database(source: Path, target: Path) -> None:

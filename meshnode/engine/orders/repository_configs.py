@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
 
 from meshnode.base.errors import Fenced, InvalidRequest, RepositoryNotFound
 from meshnode.base.ids import RepositoryName, parse_repository_id
@@ -20,6 +19,7 @@ from meshnode.core.repository_config import (
     NO_CONFIG,
     RepositoryConfig,
     decode_repository_config,
+    detached,
     encode_repository_config,
     plan_config,
     texts_of,
@@ -100,9 +100,8 @@ class RepositoryConfigs:
         record, before, compares = await self._read(name)
         if not before.mirror_of:
             raise InvalidRequest("the repository follows no other server", name=name)
-        after = replace(before, version=before.version + 1, mirror_of="")
         key = config_key(record.repository)
-        write = Put(key, encode_repository_config(after))
+        write = Put(key, encode_repository_config(detached(before)))
         if await self.catalog.transact(compares, [write, Delete(mirror_key(record.repository))]) is None:
             raise Fenced("the repository or its configuration changed just now; read it again", name=name)
         return record

@@ -21,7 +21,7 @@ from meshnode.base.errors import InvalidRequest, MeshError
 from meshnode.base.ids import SYMBOLIC, ObjectId, RepositoryId, parse_repository_id
 from meshnode.config import ImportSettings
 from meshnode.core.keys import CONFIGS, config_key, mirror_key
-from meshnode.core.mirrors import MirrorState, decode_mirror_state, encode_mirror_state
+from meshnode.core.mirrors import MIRROR_ACTOR, MirrorState, decode_mirror_state, encode_mirror_state
 from meshnode.core.record import Record, RepositoryState, consistent_nodes
 from meshnode.core.refs import RefEdit
 from meshnode.core.repository_config import decode_repository_config
@@ -36,7 +36,6 @@ from meshnode.ports import Compare, Put, RefsSnapshot, RemoteRepository, Remotes
 
 log = logging.getLogger("meshnode.engine")
 
-ACTOR: Final = "mirror"
 TICK_MS: Final = 1_000
 AT_ONCE_MAX: Final = 4
 HAVES_MAX: Final = 10_000
@@ -151,7 +150,7 @@ class Mirrors:
             return Draft(kind=WriteKind.UPDATE, name=at.record.name, edits=edits, has_pack=has_pack) if edits else None
 
         async def request() -> Request:
-            return Request("", ACTOR)
+            return Request("", MIRROR_ACTOR)
 
         async with AsyncExitStack() as stack:
             pack = None

@@ -16,6 +16,7 @@ from typing import Final
 from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import Generation, RefName, RefValue, RepositoryId, RoundId
 from meshnode.core.accounts import ReplicaAccount
+from meshnode.core.mirrors import is_only_mirrored
 from meshnode.core.participant import Position
 from meshnode.core.record import RECENT_ROUNDS_MAX
 from meshnode.core.refs import EMPTY_DIGEST, RefEdit, digest_of, refs_after
@@ -164,4 +165,5 @@ def _account(state: ReplicaState, *, recent: tuple[Round, ...], prepared: tuple[
         recent=tuple(round_.round_id for round_ in recent),
         prepared=prepared,
         is_head_chosen=any(round_.is_head_chosen for round_ in telling),
+        is_only_mirrored=is_only_mirrored(telling),
     )

@@ -12,16 +12,19 @@ from meshnode.cli.catalog_update import plan_writes, read_now, write_changes
 from meshnode.cli.local import begin_nothing
 from meshnode.cli.outcome import CommandError
 from meshnode.cli.refill import write_catalog
-from meshnode.core.accounts import NodeAccount
+from meshnode.core.accounts import NodeAccount, decode_node_account, encode_node_account
 from meshnode.core.cluster import ClusterSettings
 from meshnode.core.keys import NAMES, config_key, name_key, node_key, record_key
+from meshnode.core.mirrors import MIRROR_ACTOR, is_only_mirrored
 from meshnode.core.nodes import Node, decode_node
 from meshnode.core.rebuild import plan_rebuild
 from meshnode.core.record import decode_record
+from meshnode.core.repository_config import RepositoryConfig, decode_repository_config, encode_repository_config
+from meshnode.core.round import WriteKind
 from meshnode.core.shared_settings import SharedSettings
 from meshnode.ports import Delete, Put
 from tests.unit.cli.test_refill import NODES, PARTITIONS
-from tests.unit.core.test_rebuild import KEY, N1, N2, N3, N4, NAME, node, replica
+from tests.unit.core.test_rebuild import KEY, N1, N2, N3, N4, NAME, node, prepared, replica
 
 SETTINGS = ClusterSettings(cluster_id="c" * 32, partition_count=len(PARTITIONS), replication_factor=3)
 
@@ -86,3 +89,28 @@ async def test_another_clusters_catalog_an_incomplete_one_and_one_that_changes_m
     await catalog.transact([], [Delete(last)])
     with pytest.raises(CommandError, match="never completed"):
         await read_now(catalog, SETTINGS.cluster_id)
+
+
+FOLLOWED, PUSHED = replace(prepared(7), actor=MIRROR_ACTOR), prepared(8)
+RENAMED = prepared(8, kind=WriteKind.RENAME)
+
+
+@pytest.mark.parametrize(
+    ("generation", "rounds", "follows"),
+    [
+        (7, [], True),
+        (9, [FOLLOWED, RENAMED], True),
+        (9, [FOLLOWED, PUSHED], False),
+        (9, [replace(FOLLOWED, request_key="of a user with that name")], False),
+        (9, [RENAMED], False),
+    ],
+)
+async def test_a_mirror_follows_again_only_where_nothing_was_pushed_since(generation, rounds, follows) -> None:
+    catalog, key = await backup(7), config_key(KEY.repository)
+    mirror = RepositoryConfig(version=1, denies_deletes=True, mirror_of="https://git.example.org/a.git")
+    await catalog.transact([], [Put(key, encode_repository_config(mirror))])
+    accounts = heard(generation, is_only_mirrored=is_only_mirrored(rounds))
+    accounts[2] = node(N3, replica(7, is_only_mirrored=True))
+    await bring_up(catalog, [decode_node_account(encode_node_account(one)) for one in accounts])
+    (entry,) = await catalog.get([key])
+    assert decode_repository_config(entry.value) == (mirror if follows else replace(mirror, version=2, mirror_of=""))
