@@ -126,7 +126,7 @@ def rebuild(
                         opened,
                         plan,
                         settings=replace(settings_of(cluster), format_level=plan.format_level),
-                        nodes=[*nodes_of(cluster), *_joined_later(cluster, accounts)],
+                        nodes=_nodes(cluster, accounts),
                         applications=[operator_of(layout)],
                         shared=shared,
                         begin=action.begin,
@@ -156,7 +156,7 @@ def _plan(
     if now is not None:
         factor = now.settings.replication_factor
         return plan_rebuild(accounts, now.restored.partitions, factor=factor, restored=now.restored)
-    nodes = [*nodes_of(cluster), *_joined_later(cluster, accounts)]
+    nodes = _nodes(cluster, accounts)
     left = [node for node in nodes if node.node not in lost]
     hosts = left if len(left) >= cluster.replication_factor else nodes_of(cluster)
     return plan_rebuild(accounts, plan_partitions(settings_of(cluster), hosts), factor=cluster.replication_factor)
@@ -243,10 +243,12 @@ def _noted_settings(data: Path) -> SharedSettings | None:
         return None
 
 
-def _joined_later(cluster: ClusterFile, accounts: Sequence[NodeAccount]) -> list[Node]:
-    """Nodes that `cluster.json` does not know yet, by their own account."""
-    known = {entry.node for entry in cluster.nodes}
-    return [_node_of(account) for account in accounts if account.node not in known]
+def _nodes(cluster: ClusterFile, accounts: Sequence[NodeAccount]) -> list[Node]:
+    """The nodes of `cluster.json` and those that joined later; who was heard, with the key that it has now and no other."""
+    nodes = {node.node: node for node in nodes_of(cluster)}
+    for heard in map(_node_of, accounts):
+        nodes[heard.node] = replace(nodes.get(heard.node, heard), public_keys=heard.public_keys)
+    return list(nodes.values())
 
 
 def _node_of(account: NodeAccount) -> Node:

@@ -115,7 +115,7 @@ def plan_writes(
         listed = now.nodes.get(node.node)
         if listed is None:
             wanted[node_key(node.node)] = encode_node(node)
-        elif not set(node.public_keys) & set(listed.public_keys):
+        elif listed.public_keys[:1] != node.public_keys:
             wanted[node_key(node.node)] = encode_node(replace(listed, public_keys=node.public_keys))
     gone = [key for key in now.entries if key.startswith(NAMES) and key not in wanted]
     gone += [key for key in (POSITIONS,) if key in now.entries]  # of an epoch that may have ended since the backup

@@ -10,13 +10,15 @@ from urllib.parse import quote
 
 import pytest
 
+from meshnode.auth.key_files import KeyFiles
 from meshnode.base.ids import Generation, PartitionId, RefsDigest, RepositoryId, RepositoryName, RoundId
 from meshnode.catalog.open import open_catalog
 from meshnode.cli.blueprint import make_cluster_files, plan_local_cluster
 from meshnode.cli.layout import Layout, local_node_id
 from meshnode.cli.outcome import ExitCode
 from meshnode.config import CatalogSettings
-from meshnode.core.keys import SETTINGS
+from meshnode.core.keys import SETTINGS, node_key
+from meshnode.core.nodes import decode_node
 from meshnode.core.refs import EMPTY_DIGEST
 from meshnode.core.round import ReplicaKey
 from meshnode.core.shared_settings import SharedSettings, decode_shared_settings, encode_shared_settings
@@ -72,6 +74,18 @@ def test_a_rebuild_is_told_in_words_and_then_done(stopped: Layout) -> None:
     assert "0 repositories were brought up to date (0 keys written)" in again.output
 
 
+def stored(layout: Layout, key: str) -> bytes:
+    async def read() -> bytes:
+        catalog = await open_catalog(CatalogSettings(url=f"sqlite://{layout.sqlite_file}"))
+        try:
+            (entry,) = await catalog.get([key])
+        finally:
+            await catalog.close()
+        return entry.value
+
+    return asyncio.run(read())
+
+
 def note_settings(layout: Layout, number: int, version: int) -> None:
     shared = SharedSettings(version=version, values={"scrub.slots": version})
     write_settings_note(layout.node_directory(local_node_id(number)), encode_shared_settings(shared))
@@ -98,17 +112,7 @@ def test_newest_settings_that_a_node_has_noted_are_written(stopped: Layout) -> N
     assert "settings of the cluster: version 5" in done.stderr
     assert "not restored: settings" not in done.stderr
     assert "n3" in next(line for line in done.stderr.splitlines() if "cannot be read" in line)
-
-    async def read() -> SharedSettings:
-        catalog = await open_catalog(CatalogSettings(url=f"sqlite://{stopped.sqlite_file}"))
-        try:
-            (entry,) = await catalog.get([SETTINGS])
-        finally:
-            await catalog.close()
-        assert entry is not None
-        return decode_shared_settings(entry.value)
-
-    assert asyncio.run(read()) == SharedSettings(version=5, values={"scrub.slots": 5})
+    assert decode_shared_settings(stored(stopped, SETTINGS)) == SharedSettings(version=5, values={"scrub.slots": 5})
 
 
 def test_doubts_are_told_with_what_each_replica_has(stopped: Layout) -> None:
@@ -181,3 +185,15 @@ def test_doubts_are_told_also_where_the_catalog_stays_as_it_is(stopped: Layout) 
         done = run_cli("catalog", "rebuild", "--data", stopped.data)
         assert "doubt: demo/one: " in done.stderr
     assert "(0 keys written)" in done.stdout
+
+
+@pytest.mark.parametrize("is_pinned", [False, True])
+def test_a_key_that_was_replaced_is_not_believed_again_for_standing_in_cluster_json(stopped: Layout, is_pinned) -> None:
+    files = KeyFiles(stopped.key_file("n1"))
+    new = files.make_next().public_pem
+    files.adopt_next()
+    raw = json.loads(stopped.cluster_file.read_text())
+    raw["nodes"][0]["other_keys"] = [new] if is_pinned else []
+    stopped.cluster_file.write_text(json.dumps(raw))
+    assert run_cli("catalog", "rebuild", "--data", stopped.data).exit_code == ExitCode.OK
+    assert decode_node(stored(stopped, node_key("n1"))).public_keys == (new,)

@@ -16,7 +16,7 @@ from meshnode.core.accounts import NodeAccount, decode_node_account, encode_node
 from meshnode.core.cluster import ClusterSettings
 from meshnode.core.keys import NAMES, config_key, name_key, node_key, record_key
 from meshnode.core.mirrors import MIRROR_ACTOR, is_only_mirrored
-from meshnode.core.nodes import Node, decode_node
+from meshnode.core.nodes import Node, decode_node, encode_node
 from meshnode.core.rebuild import plan_rebuild
 from meshnode.core.record import decode_record
 from meshnode.core.repository_config import RepositoryConfig, decode_repository_config, encode_repository_config
@@ -114,3 +114,12 @@ async def test_a_mirror_follows_again_only_where_nothing_was_pushed_since(genera
     await bring_up(catalog, [decode_node_account(encode_node_account(one)) for one in accounts])
     (entry,) = await catalog.get([key])
     assert decode_repository_config(entry.value) == (mirror if follows else replace(mirror, version=2, mirror_of=""))
+
+
+@pytest.mark.parametrize(("listed", "left"), [(("old", "P"), ("P",)), (("P", "next"), ("P", "next"))])
+async def test_a_backup_from_amid_a_rotation_brings_no_old_key_back(listed, left) -> None:
+    catalog = await backup(7)
+    await catalog.transact([], [Put(node_key(N1), encode_node(replace(NODES[0], public_keys=listed)))])
+    await bring_up(catalog, heard(7))
+    (entry,) = await catalog.get([node_key(N1)])
+    assert decode_node(entry.value).public_keys == left
