@@ -17,13 +17,10 @@ from typing import Final, TypeVar
 
 import click
 
-from meshnode.auth.identity import read_belonging
-from meshnode.auth.keys import load_private_key
-from meshnode.base.errors import Corrupt
 from meshnode.base.ids import NodeId, parse_node_id
-from meshnode.base.texts import read_text
 from meshnode.catalog.open import open_catalog
 from meshnode.cli.blueprint import nodes_of, operator_of, settings_of
+from meshnode.cli.catalog_accounts import describe_node, read_accounts
 from meshnode.cli.catalog_plan import Outcome, print_plan
 from meshnode.cli.catalog_update import CatalogNow, plan_writes, read_now, write_changes
 from meshnode.cli.command_audit import recorded
@@ -32,23 +29,16 @@ from meshnode.cli.layout import ClusterFile, Layout, require_cluster_file
 from meshnode.cli.local import plan_partitions
 from meshnode.cli.not_restored import list_missing, list_missing_since_backup, newest_settings
 from meshnode.cli.outcome import CommandError, ExitCode
-from meshnode.cli.output import print_note, progress
+from meshnode.cli.output import progress
 from meshnode.cli.refill import check_catalog_empty, entries_of, write_catalog
 from meshnode.cli.target import data_option, json_option
-from meshnode.config import Config, load_config
-from meshnode.config.checks import advertised_http_url
-from meshnode.core.accounts import NodeAccount, decode_node_account, encode_node_account
-from meshnode.core.formats import LEVEL_FIRST
+from meshnode.config import load_config
+from meshnode.core.accounts import NodeAccount, encode_node_account
 from meshnode.core.keys import CLUSTER
 from meshnode.core.nodes import Node, NodeState
 from meshnode.core.rebuild import RebuildPlan, plan_rebuild
-from meshnode.core.shared_settings import SharedSettings
-from meshnode.git.disk.family_marks import read_family_marks
-from meshnode.git.disk.read_replica_marks import read_read_replica_marks
-from meshnode.git.disk.settings_note import read_settings_note
-from meshnode.git.replica.description import describe_disk, holds_replicas
+from meshnode.git.replica.description import holds_replicas
 from meshnode.ports import Catalog
-from meshnode.presence import is_directory, is_there
 
 _SETTINGS: Final = "meshnode.toml"
 
@@ -76,7 +66,7 @@ def catalog() -> None:
 def export(data: Path, config_file: Path | None) -> None:
     """Print what one node's disk says of itself, as JSON for `catalog rebuild --export`. Changes nothing."""
     config = load_config(config_file or data / _SETTINGS, os.environ)
-    click.echo(encode_node_account(_describe(config, data.absolute())), nl=False)
+    click.echo(encode_node_account(describe_node(config, data.absolute())), nl=False)
 
 
 @catalog.command()
@@ -107,7 +97,7 @@ def rebuild(
         with progress("reading what the nodes' disks say"):
             lost = {parse_node_id(node) for node in given_up}
             nodes = dict.fromkeys([*(entry.node for entry in cluster.nodes), *(() if now is None else now.nodes)])
-            accounts = _read_accounts(layout, list(nodes), exports, lost)
+            accounts = read_accounts(layout, list(nodes), exports, lost)
             plan = _plan(cluster, accounts, now, lost)
         shared = newest_settings(accounts)
         if now is None:
@@ -184,63 +174,6 @@ def check_no_replicas(layout: Layout, nodes: Sequence[NodeId], catalog_url: str)
             advice="bring the catalog back from its backup, if there is one; then `meshnode catalog rebuild --dry-run`",
             exit_code=ExitCode.REFUSED,
         )
-
-
-def _read_accounts(
-    layout: Layout, nodes: Sequence[NodeId], exports: Sequence[Path], given_up: set[NodeId]
-) -> list[NodeAccount]:
-    """An account of each of the nodes. Raises CommandError: one is missing, or given twice."""
-    accounts: dict[NodeId, NodeAccount] = {}
-    for file in exports:
-        account = decode_node_account(read_text(file))
-        if account.node in accounts:
-            raise click.UsageError(f"two exports are of {account.node}")
-        accounts[account.node] = account
-    for node in nodes:
-        data = layout.node_directory(node)
-        if node in accounts or not is_there(layout.config_file(node)):
-            continue
-        if is_directory(data / "repositories") and node not in given_up:
-            accounts[node] = _describe(load_config(layout.config_file(node), os.environ), data)
-    missing = [node for node in nodes if node not in accounts and node not in given_up]
-    if missing:
-        raise CommandError(
-            "not every node's disk has been heard",
-            missing=", ".join(missing),
-            advice="run `meshnode catalog export --data NODE_DATA` there and give the files with --export, or give"
-            " those whose disks are gone for good up with --without NODE",
-            exit_code=ExitCode.REFUSED,
-        )
-    return [accounts[node] for node in sorted(accounts)]
-
-
-def _describe(config: Config, data: Path) -> NodeAccount:
-    replicas, unreadable = describe_disk(data)
-    belonging = read_belonging(data)
-    key_file = Path(config.auth.key_file) if config.auth.key_file else data / "node.pem"
-    return NodeAccount(
-        node=parse_node_id(config.node.id),
-        grpc_url=config.listen.grpc_url or config.listen.grpc,
-        http_url=advertised_http_url(config.listen),
-        zone=config.node.zone,
-        weight=config.node.weight,
-        public_key=load_private_key(key_file).public_pem,
-        replicas=tuple(replicas),
-        unreadable=tuple(unreadable),
-        read_replica_of=read_read_replica_marks(data),
-        families=read_family_marks(data),
-        settings=_noted_settings(data),
-        format_level=LEVEL_FIRST if belonging is None else belonging.format_level,
-    )
-
-
-def _noted_settings(data: Path) -> SharedSettings | None:
-    """The node's note, which is a hint: one that cannot be read is told and left out."""
-    try:
-        return read_settings_note(data)
-    except Corrupt as error:
-        print_note(f"doubt: {data}: the note of the cluster's settings cannot be read: {error}")
-        return None
 
 
 def _nodes(cluster: ClusterFile, accounts: Sequence[NodeAccount]) -> list[Node]:

@@ -1,0 +1,86 @@
+"""Hears the nodes for `meshnode catalog`: what their disks say, here or by exports."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from meshnode.auth.identity import read_belonging
+from meshnode.auth.keys import load_private_key
+from meshnode.base.errors import Corrupt
+from meshnode.base.ids import NodeId, parse_node_id
+from meshnode.base.texts import read_text
+from meshnode.cli.layout import Layout
+from meshnode.cli.outcome import CommandError, ExitCode
+from meshnode.cli.output import print_note
+from meshnode.config import Config, load_config
+from meshnode.config.checks import advertised_http_url
+from meshnode.core.accounts import NodeAccount, decode_node_account
+from meshnode.core.formats import LEVEL_FIRST
+from meshnode.core.shared_settings import SharedSettings
+from meshnode.git.disk.family_marks import read_family_marks
+from meshnode.git.disk.read_replica_marks import read_read_replica_marks
+from meshnode.git.disk.settings_note import read_settings_note
+from meshnode.git.replica.description import describe_disk
+from meshnode.presence import is_directory, is_there
+
+
+def read_accounts(
+    layout: Layout, nodes: Sequence[NodeId], exports: Sequence[Path], given_up: set[NodeId]
+) -> list[NodeAccount]:
+    """An account of each of the nodes. Raises CommandError: one is missing, or given twice."""
+    accounts: dict[NodeId, NodeAccount] = {}
+    for file in exports:
+        account = decode_node_account(read_text(file))
+        if account.node in accounts:
+            raise click.UsageError(f"two exports are of {account.node}")
+        accounts[account.node] = account
+    for node in nodes:
+        data = layout.node_directory(node)
+        if node in accounts or not is_there(layout.config_file(node)):
+            continue
+        if is_directory(data / "repositories") and node not in given_up:
+            accounts[node] = describe_node(load_config(layout.config_file(node), os.environ), data)
+    missing = [node for node in nodes if node not in accounts and node not in given_up]
+    if missing:
+        raise CommandError(
+            "not every node's disk has been heard",
+            missing=", ".join(missing),
+            advice="run `meshnode catalog export --data NODE_DATA` there and give the files with --export, or give"
+            " those whose disks are gone for good up with --without NODE",
+            exit_code=ExitCode.REFUSED,
+        )
+    return [accounts[node] for node in sorted(accounts)]
+
+
+def describe_node(config: Config, data: Path) -> NodeAccount:
+    """What a stopped node's disk says. Raises as `describe_disk`."""
+    replicas, unreadable = describe_disk(data)
+    belonging = read_belonging(data)
+    key_file = Path(config.auth.key_file) if config.auth.key_file else data / "node.pem"
+    return NodeAccount(
+        node=parse_node_id(config.node.id),
+        grpc_url=config.listen.grpc_url or config.listen.grpc,
+        http_url=advertised_http_url(config.listen),
+        zone=config.node.zone,
+        weight=config.node.weight,
+        public_key=load_private_key(key_file).public_pem,
+        replicas=tuple(replicas),
+        unreadable=tuple(unreadable),
+        read_replica_of=read_read_replica_marks(data),
+        families=read_family_marks(data),
+        settings=_noted_settings(data),
+        format_level=LEVEL_FIRST if belonging is None else belonging.format_level,
+    )
+
+
+def _noted_settings(data: Path) -> SharedSettings | None:
+    """The node's note, which is a hint: one that cannot be read is told and left out."""
+    try:
+        return read_settings_note(data)
+    except Corrupt as error:
+        print_note(f"doubt: {data}: the note of the cluster's settings cannot be read: {error}")
+        return None
