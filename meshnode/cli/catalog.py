@@ -97,7 +97,7 @@ def rebuild(
         with progress("reading what the nodes' disks say"):
             lost = {parse_node_id(node) for node in given_up}
             nodes = dict.fromkeys([*(entry.node for entry in cluster.nodes), *(() if now is None else now.nodes)])
-            accounts = read_accounts(layout, list(nodes), exports, lost)
+            accounts = read_accounts(layout, cluster, list(nodes), exports, lost)
             plan = _plan(cluster, accounts, now, lost)
         shared = newest_settings(accounts)
         if now is None:

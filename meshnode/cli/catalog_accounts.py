@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
-from meshnode.auth.identity import read_belonging
+from meshnode.auth.identity import check_belonging, read_belonging
 from meshnode.auth.keys import load_private_key
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import NodeId, parse_node_id
 from meshnode.base.texts import read_text
-from meshnode.cli.layout import Layout
+from meshnode.cli.layout import ClusterFile, Layout
 from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.cli.output import print_note
 from meshnode.config import Config, load_config
@@ -29,9 +30,9 @@ from meshnode.presence import is_directory, is_there
 
 
 def read_accounts(
-    layout: Layout, nodes: Sequence[NodeId], exports: Sequence[Path], given_up: set[NodeId]
+    layout: Layout, cluster: ClusterFile, nodes: Sequence[NodeId], exports: Sequence[Path], given_up: set[NodeId]
 ) -> list[NodeAccount]:
-    """An account of each of the nodes. Raises CommandError: one is missing, or given twice."""
+    """An account of each of the nodes. Raises CommandError: one is missing, given twice, or another cluster's."""
     accounts: dict[NodeId, NodeAccount] = {}
     for file in exports:
         account = decode_node_account(read_text(file))
@@ -44,6 +45,15 @@ def read_accounts(
             continue
         if is_directory(data / "repositories") and node not in given_up:
             accounts[node] = describe_node(load_config(layout.config_file(node), os.environ), data)
+    if foreign := [node for node, one in accounts.items() if one.cluster_id not in {"", cluster.cluster_id}]:
+        raise CommandError(
+            "a node's disk belongs to another cluster",
+            nodes=", ".join(foreign),
+            found=accounts[foreign[0]].cluster_id,
+            wanted=cluster.cluster_id,
+            advice="give the exports of this cluster's nodes, or name the other cluster's directory with --data",
+            exit_code=ExitCode.REFUSED,
+        )
     missing = [node for node in nodes if node not in accounts and node not in given_up]
     if missing:
         raise CommandError(
@@ -57,12 +67,15 @@ def read_accounts(
 
 
 def describe_node(config: Config, data: Path) -> NodeAccount:
-    """What a stopped node's disk says. Raises as `describe_disk`."""
+    """What a stopped node's disk says. Raises Forbidden: it is another node's; else as `describe_disk`."""
+    node, belonging = parse_node_id(config.node.id), read_belonging(data)
+    if belonging is not None:
+        check_belonging(belonging, replace(belonging, node=node), data)
     replicas, unreadable = describe_disk(data)
-    belonging = read_belonging(data)
     key_file = Path(config.auth.key_file) if config.auth.key_file else data / "node.pem"
     return NodeAccount(
-        node=parse_node_id(config.node.id),
+        node=node,
+        cluster_id="" if belonging is None else belonging.cluster_id,
         grpc_url=config.listen.grpc_url or config.listen.grpc,
         http_url=advertised_http_url(config.listen),
         zone=config.node.zone,

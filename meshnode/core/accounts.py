@@ -101,6 +101,8 @@ class NodeAccount:
     """The cluster's settings as it had heard of them; None where it never had."""
     format_level: int = LEVEL_FIRST
     """The cluster's format level as it had heard of it; an account is of the level of the disk it tells of."""
+    cluster_id: str = ""
+    """Whose the disk is; "" where it does not say."""
 
 
 def encode_node_account(account: NodeAccount) -> str:
@@ -108,6 +110,7 @@ def encode_node_account(account: NodeAccount) -> str:
     raw = {
         "v": account.format_level,
         "node": account.node,
+        "cluster_id": account.cluster_id,
         "grpc_url": account.grpc_url,
         "http_url": account.http_url,
         "zone": account.zone,
@@ -139,6 +142,7 @@ def decode_node_account(text: str) -> NodeAccount:
             settings=_settings(fields) if fields.has("settings") else None,
             replicas=tuple(_replica_of(Fields(one)) for one in fields.items("replicas")),
             format_level=fields.number("v"),
+            cluster_id=fields.text("cluster_id") if fields.has("cluster_id") else "",
         )
 
     return decode(text, "account", build)

@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 import pytest
 
+from meshnode.auth.identity import Belonging, write_belonging
 from meshnode.auth.key_files import KeyFiles
 from meshnode.base.ids import Generation, PartitionId, RefsDigest, RepositoryId, RepositoryName, RoundId
 from meshnode.catalog.open import open_catalog
@@ -197,3 +198,19 @@ def test_a_key_that_was_replaced_is_not_believed_again_for_standing_in_cluster_j
     stopped.cluster_file.write_text(json.dumps(raw))
     assert run_cli("catalog", "rebuild", "--data", stopped.data).exit_code == ExitCode.OK
     assert decode_node(stored(stopped, node_key("n1"))).public_keys == (new,)
+
+
+def test_the_disk_of_another_cluster_is_refused_here_and_as_an_export(stopped: Layout, tmp_path: Path) -> None:
+    data, file = stopped.node_directory("n2"), tmp_path / "n2.json"
+    write_belonging(data, Belonging(node="n2", cluster_id="d" * 32))
+    file.write_text(run_cli("catalog", "export", "--data", data).stdout)
+    for export in ((), ("--export", file)):
+        refused = run_cli("catalog", "rebuild", "--data", stopped.data, *export)
+        assert (refused.exit_code, "another cluster" in refused.stderr) == (ExitCode.REFUSED, True)
+
+
+def test_a_disk_is_not_exported_under_another_nodes_settings(stopped: Layout) -> None:
+    data = stopped.node_directory("n2")
+    write_belonging(data, Belonging(node="n2", cluster_id="d" * 32))
+    refused = run_cli("catalog", "export", "--data", data, "--config", stopped.config_file("n1"))
+    assert (refused.exit_code, "another node" in refused.stderr) == (ExitCode.REFUSED, True)
