@@ -24,6 +24,7 @@ from meshnode.base.ids import PartitionId, RepositoryId
 from meshnode.build_info import join_version
 from meshnode.catalog.metered import MeteredCatalog
 from meshnode.config.live import LiveSettings
+from meshnode.core.accounts import ClusterNote
 from meshnode.core.applications import Application
 from meshnode.core.formats import REDO_LOG
 from meshnode.core.nodes import Node
@@ -43,6 +44,7 @@ from meshnode.git.build.merge_processes import MergeProcesses
 from meshnode.git.build.merges import GitMerges
 from meshnode.git.build.patches import GitPatches
 from meshnode.git.build.workshop import GitWorkshops
+from meshnode.git.disk.cluster_note import write_cluster_note
 from meshnode.git.disk.family_marks import add_family_marks
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import Layout
@@ -156,6 +158,7 @@ class NodeParts:
                 catalog_ping=catalog.ping if isinstance(catalog, RemoteCatalog) else None,
                 positions=self._positions,
                 note_read_replicas=self._note_read_replicas,
+                note_cluster=self._note_cluster,
                 note_families=self._note_families,
                 note_format_level=self._note_format_level,
                 on_keys=self._on_keys,
@@ -260,6 +263,9 @@ class NodeParts:
 
     async def _note_settings(self, entry: bytes) -> None:
         await on_disk(write_settings_note, self.config.node.data, entry)
+
+    async def _note_cluster(self, note: ClusterNote) -> None:
+        await on_disk(write_cluster_note, self.config.node.data, note)
 
     async def _note_read_replicas(self, partitions: frozenset[PartitionId]) -> None:
         await on_disk(write_read_replica_marks, self.config.node.data, partitions)

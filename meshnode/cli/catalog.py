@@ -13,6 +13,7 @@ import os
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 from pathlib import Path
+from statistics import median_low
 from typing import Final, TypeVar
 
 import click
@@ -98,6 +99,7 @@ def rebuild(
             lost = {parse_node_id(node) for node in given_up}
             nodes = dict.fromkeys([*(entry.node for entry in cluster.nodes), *(() if now is None else now.nodes)])
             accounts = read_accounts(layout, cluster, list(nodes), exports, lost)
+            cluster = replace(cluster, replication_factor=_factor(cluster, accounts, now))
             plan = _plan(cluster, accounts, now, lost)
         shared = newest_settings(accounts)
         if now is None:
@@ -139,16 +141,23 @@ def rebuild(
     )
 
 
+def _factor(cluster: ClusterFile, accounts: Sequence[NodeAccount], now: CatalogNow | None) -> int:
+    """The cluster's factor: the highest that a node has noted. That of a catalog is only raised, and by the word of most."""
+    noted = [account.cluster.replication_factor for account in accounts if account.cluster is not None]
+    if now is not None:
+        return max(now.settings.replication_factor, median_low(noted) if noted else 1)
+    return min(max(noted, default=cluster.replication_factor), len(_nodes(cluster, accounts)))
+
+
 def _plan(
     cluster: ClusterFile, accounts: Sequence[NodeAccount], now: CatalogNow | None, lost: Collection[NodeId]
 ) -> RebuildPlan:
     """Partitions are planned for nodes that are there, unless that leaves too few; or as a catalog that is there says."""
     if now is not None:
-        factor = now.settings.replication_factor
-        return plan_rebuild(accounts, now.restored.partitions, factor=factor, restored=now.restored)
+        return plan_rebuild(accounts, now.restored.partitions, factor=cluster.replication_factor, restored=now.restored)
     nodes = _nodes(cluster, accounts)
     left = [node for node in nodes if node.node not in lost]
-    hosts = left if len(left) >= cluster.replication_factor else nodes_of(cluster)
+    hosts = left if len(left) >= cluster.replication_factor else nodes
     return plan_rebuild(accounts, plan_partitions(settings_of(cluster), hosts), factor=cluster.replication_factor)
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import TypeVar
 
 import click
 
@@ -21,30 +22,34 @@ from meshnode.config import Config, load_config
 from meshnode.config.checks import advertised_http_url
 from meshnode.core.accounts import NodeAccount, decode_node_account
 from meshnode.core.formats import LEVEL_FIRST
-from meshnode.core.shared_settings import SharedSettings
+from meshnode.git.disk.cluster_note import read_cluster_note
 from meshnode.git.disk.family_marks import read_family_marks
 from meshnode.git.disk.read_replica_marks import read_read_replica_marks
 from meshnode.git.disk.settings_note import read_settings_note
 from meshnode.git.replica.description import describe_disk
 from meshnode.presence import is_directory, is_there
 
+T = TypeVar("T")
+
 
 def read_accounts(
     layout: Layout, cluster: ClusterFile, nodes: Sequence[NodeId], exports: Sequence[Path], given_up: set[NodeId]
 ) -> list[NodeAccount]:
-    """An account of each of the nodes. Raises CommandError: one is missing, given twice, or another cluster's."""
+    """An account of each of the nodes, and of those that they know. Raises CommandError: one is missing, given twice, or another cluster's."""
     accounts: dict[NodeId, NodeAccount] = {}
     for file in exports:
         account = decode_node_account(read_text(file))
         if account.node in accounts:
             raise click.UsageError(f"two exports are of {account.node}")
         accounts[account.node] = account
-    for node in nodes:
-        data = layout.node_directory(node)
-        if node in accounts or not is_there(layout.config_file(node)):
-            continue
-        if is_directory(data / "repositories") and node not in given_up:
-            accounts[node] = describe_node(load_config(layout.config_file(node), os.environ), data)
+    wanted = list(dict.fromkeys([*nodes, *accounts]))
+    removed = {entry.node for entry in cluster.removed}
+    for node in wanted:  # which grows by the nodes that each has noted
+        data, settings = layout.node_directory(node), layout.config_file(node)
+        if node not in {*accounts, *given_up} and is_there(settings) and is_directory(data / "repositories"):
+            accounts[node] = describe_node(load_config(settings, os.environ), data)
+        if node in accounts and (note := accounts[node].cluster) is not None:
+            wanted.extend(sorted(note.nodes - {*wanted, *removed}))
     if foreign := [node for node, one in accounts.items() if one.cluster_id not in {"", cluster.cluster_id}]:
         raise CommandError(
             "a node's disk belongs to another cluster",
@@ -54,13 +59,13 @@ def read_accounts(
             advice="give the exports of this cluster's nodes, or name the other cluster's directory with --data",
             exit_code=ExitCode.REFUSED,
         )
-    missing = [node for node in nodes if node not in accounts and node not in given_up]
+    missing = [node for node in wanted if node not in accounts and node not in given_up]
     if missing:
         raise CommandError(
             "not every node's disk has been heard",
             missing=", ".join(missing),
             advice="run `meshnode catalog export --data NODE_DATA` there and give the files with --export, or give"
-            " those whose disks are gone for good up with --without NODE",
+            " those whose disks are gone for good, or that were removed, up with --without NODE",
             exit_code=ExitCode.REFUSED,
         )
     return [accounts[node] for node in sorted(accounts)]
@@ -85,15 +90,16 @@ def describe_node(config: Config, data: Path) -> NodeAccount:
         unreadable=tuple(unreadable),
         read_replica_of=read_read_replica_marks(data),
         families=read_family_marks(data),
-        settings=_noted_settings(data),
+        settings=_noted(read_settings_note, data, "settings"),
+        cluster=_noted(read_cluster_note, data, "nodes"),
         format_level=LEVEL_FIRST if belonging is None else belonging.format_level,
     )
 
 
-def _noted_settings(data: Path) -> SharedSettings | None:
+def _noted(read: Callable[[Path], T | None], data: Path, what: str) -> T | None:
     """The node's note, which is a hint: one that cannot be read is told and left out."""
     try:
-        return read_settings_note(data)
+        return read(data)
     except Corrupt as error:
-        print_note(f"doubt: {data}: the note of the cluster's settings cannot be read: {error}")
+        print_note(f"doubt: {data}: the note of the cluster's {what} cannot be read: {error}")
         return None

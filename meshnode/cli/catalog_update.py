@@ -109,8 +109,10 @@ def plan_writes(
     """
     is_newer = shared is not None and (now.shared is None or shared.version > now.shared.version)
     wanted = entries_of(plan, shared if is_newer else None)
-    if not now.settings.allows(plan.format_level):  # it was raised since the backup
-        wanted[CLUSTER] = encode_settings(replace(now.settings, format_level=plan.format_level))
+    level = max(now.settings.format_level, plan.format_level)
+    settings = replace(now.settings, format_level=level, replication_factor=plan.replication_factor)
+    if settings != now.settings:  # raised since the backup
+        wanted[CLUSTER] = encode_settings(settings)
     for node in nodes:
         listed = now.nodes.get(node.node)
         if listed is None:

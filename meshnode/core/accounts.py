@@ -80,6 +80,14 @@ class ReplicaAccount:
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class ClusterNote:
+    """What a node had heard of the cluster's size."""
+
+    nodes: frozenset[NodeId]
+    replication_factor: int
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class NodeAccount:
     """A node and everything on its disk."""
 
@@ -103,6 +111,20 @@ class NodeAccount:
     """The cluster's format level as it had heard of it; an account is of the level of the disk it tells of."""
     cluster_id: str = ""
     """Whose the disk is; "" where it does not say."""
+    cluster: ClusterNote | None = None
+
+
+def format_cluster_note(note: ClusterNote) -> dict[str, Any]:
+    """The note's fields for JSON."""
+    return {"nodes": sorted(note.nodes), "replication_factor": note.replication_factor}
+
+
+def parse_cluster_note(fields: Fields) -> ClusterNote:
+    """The note of these fields."""
+    return ClusterNote(
+        nodes=frozenset(fields.all_parsed("nodes", parse_node_id)),
+        replication_factor=fields.number("replication_factor", smallest=1),
+    )
 
 
 def encode_node_account(account: NodeAccount) -> str:
@@ -111,6 +133,7 @@ def encode_node_account(account: NodeAccount) -> str:
         "v": account.format_level,
         "node": account.node,
         "cluster_id": account.cluster_id,
+        **({} if account.cluster is None else {"cluster": format_cluster_note(account.cluster)}),
         "grpc_url": account.grpc_url,
         "http_url": account.http_url,
         "zone": account.zone,
@@ -142,6 +165,7 @@ def decode_node_account(text: str) -> NodeAccount:
             settings=_settings(fields) if fields.has("settings") else None,
             replicas=tuple(_replica_of(Fields(one)) for one in fields.items("replicas")),
             format_level=fields.number("v"),
+            cluster=parse_cluster_note(Fields(fields.raw("cluster"))) if fields.has("cluster") else None,
             cluster_id=fields.text("cluster_id") if fields.has("cluster_id") else "",
         )
 

@@ -70,6 +70,7 @@ class RebuildPlan:
     decisions: tuple[Decision, ...]
     format_level: int
     """The cluster's, as the nodes had heard of it: programs that were shut out stay out."""
+    replication_factor: int
     doubts: tuple[str, ...] = ()
 
     def partition(self, number: PartitionId) -> Partition:
@@ -155,6 +156,7 @@ def plan_rebuild(
         partitions=partitions,
         decisions=tuple(_settle_names(decisions, by_number)),
         format_level=format_level,
+        replication_factor=factor,
         doubts=(
             *moved,
             *(f"cannot be read at all: {line}" for line in unread),

@@ -26,6 +26,7 @@ from meshnode.config import (
     ScrubSettings,
     UpkeepSettings,
 )
+from meshnode.core.accounts import ClusterNote
 from meshnode.core.applications import Application
 from meshnode.core.keys import RECORDS
 from meshnode.core.nodes import Node
@@ -33,6 +34,7 @@ from meshnode.core.record import Record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.asked_transport import AskedTransport
+from meshnode.engine.ground.cluster_notes import ClusterNotes
 from meshnode.engine.ground.disk_note import DiskNote
 from meshnode.engine.ground.duty_lease import DutyLease
 from meshnode.engine.ground.entry_feed import EntryFeed
@@ -158,6 +160,8 @@ class World:
     """None: all nodes share a machine with the catalog, and none is found to lag."""
     note_read_replicas: Callable[[frozenset[PartitionId]], Awaitable[None]] = _keep_no_note
     """Writes down, for a rebuild of the catalog, which partitions this node has read replicas of."""
+    note_cluster: Callable[[ClusterNote], Awaitable[None]] = _keep_no_note
+    """Writes down, for the same, the cluster's nodes and its factor."""
     note_families: Callable[[Mapping[RepositoryId, PartitionId]], Awaitable[None]] = _keep_no_note
     """Writes down, for the same, which fork families have a partition for themselves."""
     note_format_level: Callable[[int], Awaitable[None]] = _keep_no_note
@@ -209,7 +213,6 @@ class NodeEngine:
         self.format_note: DiskNote[int] = DiskNote(
             name="format-level", supervisor=self.supervisor, write=world.note_format_level
         )
-        self.read_replica_notes = ReadReplicaNotes(own=own, supervisor=self.supervisor, write=world.note_read_replicas)
         self.membership = ClusterMembership(
             site=self.site,
             on_keys=world.on_keys,
@@ -217,6 +220,11 @@ class NodeEngine:
             on_settings=world.on_settings,
             is_full=self.activity.is_full,
             is_stalled=self.activity.is_stalled,
+        )
+        self._notes = ClusterNotes(
+            membership=self.membership,
+            nodes=DiskNote(name="cluster-nodes", supervisor=self.supervisor, write=world.note_cluster),
+            read_replicas=ReadReplicaNotes(own=own, supervisor=self.supervisor, write=world.note_read_replicas),
         )
         self.lease = OwnLease(site=self.site, membership=self.membership, version=version, settings=replication)
         self.peers, self.remote = world.make_peers(self.membership)
@@ -499,6 +507,7 @@ class NodeEngine:
 
         Says that this node is ready when each replica that was behind has had its turn, or after `catch_up_ms`.
         """
+        self._notes.start()
         self.replicas.start()
         if self.world.catalog_ping is not None:
             self.lease.waits.start(self.world.catalog_ping)
@@ -623,5 +632,5 @@ class NodeEngine:
         is_listed = self.own in self.membership.nodes()
         self.activity.note_resting(is_resting=not is_listed or not self.membership.is_available(self.own))
         self.format_note.note(self.membership.settings().format_level)
-        self.read_replica_notes.note(list(self.membership.partitions().values()))
+        self._notes.note()
         self.sweeper.note_cluster_changed()

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from meshnode.core.formats import LEVEL_NEWEST
-from tests.e2e.cluster import Cluster, git, list_refs, running_cluster
+from tests.e2e.cluster import Cluster, find_base_port, git, list_refs, running_cluster
 from tests.e2e.waiting import wait_until
 
 
@@ -215,3 +215,21 @@ def test_nodes_elsewhere_are_heard_by_export_and_a_lost_one_is_given_up_by_name(
     cluster.up()
     cluster.wait_consistent("team/one")
     assert cluster.meshnode("repo", "verify", "team/one", check=False).returncode == 0
+
+
+def test_a_cluster_that_has_grown_is_not_rebuilt_as_it_was_made(work: Path, tmp_path: Path) -> None:
+    with running_cluster(tmp_path / "mesh", nodes=1, partitions=2, base_port=find_base_port()) as cluster:
+        git("push", "--quiet", cluster.url(1, "team/one"), "main", cwd=work)
+        file = cluster.data / "cluster.json"
+        as_made = file.read_text()
+        cluster.nodes = 3
+        cluster.up()
+        cluster.meshnode("cluster", "factor", "3")
+        wait_until(lambda: cluster.is_consistent("team/one"), what="all three have it")
+        lose_catalog(cluster)
+        file.write_text(as_made)  # nobody has refreshed it
+        elsewhere = cluster.node_path(3).rename(tmp_path / "n3")
+        refused = cluster.meshnode("catalog", "rebuild", "--dry-run", check=False)
+        assert (refused.returncode, "missing=n3" in refused.stderr) == (5, True)
+        elsewhere.rename(cluster.node_path(3))
+        assert set(by_name(cluster.json("catalog", "rebuild"))["team/one"]["consistent"]) == {"n1", "n2", "n3"}

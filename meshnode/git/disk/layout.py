@@ -17,6 +17,7 @@
     <data>/redo/<number>-<chance>                        what small steps of the last seconds changed (git/disk/redo_log.py)
     <data>/redo/spare                                    room for the next such file, while steps keep coming
     <data>/trash/                                        what is being deleted
+    <data>/cluster-nodes.json                            the cluster's nodes and its factor
     <data>/families.json                                 fork families that have a partition for themselves
     <data>/read-replicas.json                            partitions of which this node's copies never vote
     <data>/touched/<partition>-<repository>              replicas that were changed of late (git/replica/last_run.py)

@@ -18,11 +18,14 @@ from meshnode.cli.blueprint import make_cluster_files, plan_local_cluster
 from meshnode.cli.layout import Layout, local_node_id
 from meshnode.cli.outcome import ExitCode
 from meshnode.config import CatalogSettings
-from meshnode.core.keys import SETTINGS, node_key
+from meshnode.core.accounts import ClusterNote
+from meshnode.core.cluster import decode_settings
+from meshnode.core.keys import CLUSTER, SETTINGS, node_key
 from meshnode.core.nodes import decode_node
 from meshnode.core.refs import EMPTY_DIGEST
 from meshnode.core.round import ReplicaKey
 from meshnode.core.shared_settings import SharedSettings, decode_shared_settings, encode_shared_settings
+from meshnode.git.disk.cluster_note import write_cluster_note
 from meshnode.git.disk.layout import write_skeleton
 from meshnode.git.disk.settings_note import write_settings_note
 from meshnode.git.replica.state import encode_state
@@ -214,3 +217,22 @@ def test_a_disk_is_not_exported_under_another_nodes_settings(stopped: Layout) ->
     write_belonging(data, Belonging(node="n2", cluster_id="d" * 32))
     refused = run_cli("catalog", "export", "--data", data, "--config", stopped.config_file("n1"))
     assert (refused.exit_code, "another node" in refused.stderr) == (ExitCode.REFUSED, True)
+
+
+def test_a_node_that_only_an_export_knows_of_must_be_heard_or_given_up(stopped: Layout, tmp_path: Path) -> None:
+    data, file = stopped.node_directory("n2"), tmp_path / "n2.json"
+    write_cluster_note(data, ClusterNote(nodes=frozenset({"n2", "n7"}), replication_factor=4))
+    (stopped.node_directory("n1") / "cluster-nodes.json").write_text("half a no")
+    file.write_text(run_cli("catalog", "export", "--data", data).stdout)
+    rebuild = ("catalog", "rebuild", "--data", stopped.data, "--export", file)
+    assert "missing=n7" in run_cli(*rebuild).stderr
+    assert "nodes cannot be read" in run_cli(*rebuild, "--without", "n7").stderr
+    assert decode_settings(stored(stopped, CLUSTER)).replication_factor == 3, "no more than there are nodes"
+
+
+def test_the_factor_is_the_highest_noted_and_that_of_a_catalog_is_raised_by_most_nodes(stopped: Layout) -> None:
+    for noted, factor in (((1, 2, 1), 2), ((1, 1, 1), 2), ((2, 3, 2), 2), ((2, 3, 3), 3)):
+        for node, heard in zip(("n1", "n2", "n3"), noted, strict=True):
+            write_cluster_note(stopped.node_directory(node), ClusterNote(nodes=frozenset(), replication_factor=heard))
+        assert run_cli("catalog", "rebuild", "--data", stopped.data).exit_code == ExitCode.OK
+        assert decode_settings(stored(stopped, CLUSTER)).replication_factor == factor
