@@ -90,14 +90,15 @@ def position_with_write(known: UserPosition | None, write: str, fresh: str) -> U
     return replace(known, writes=(*known.writes, write if len(known.writes) < WRITES_MAX else MANY))
 
 
-def position_written(
-    known: UserPosition | None, write: str, birth: str, written: Seen | None, fresh: str
-) -> UserPosition | None:
-    """The entry before its user is told how a write ended; `written` None: by nothing that a position could say."""
+def position_written(known: UserPosition | None, write: str, written: Seen | None, fresh: str) -> UserPosition | None:
+    """The entry before its user is told how a write ended; `written` None: by nothing that a position could say.
+
+    It establishes none: a repetition tells the generation of the first time, and its user may have seen later ones.
+    """
     if known is None:
         return None
     others = tuple(one for one in known.writes if one != write)
-    return position_shown(replace(known, writes=others), birth, written, fresh)
+    return position_shown(replace(known, writes=others), "", written, fresh)
 
 
 def format_position(position: UserPosition) -> bytes:

@@ -70,7 +70,6 @@ class WriteMark:
     """None: the store does not know of it."""
     entries: tuple[UserPosition, ...] = ()
     """Those of `names`, as marking left them."""
-    is_believed: bool = False
 
 
 @dataclass(kw_only=True)
@@ -272,16 +271,13 @@ class UserPositions:
         epoch = self.trust.marked_epoch()
         if epoch is None:
             return mark
-        is_believed = self.trust.believed_epoch() == epoch
         with _noted_wait():
             marking = await self._ask("position-mark", lambda: self._mark(mark, epoch))
         entries = marking.result() if marking.done() and not marking.cancelled() else None
         marking.cancel()
         if entries is None:
             return mark
-        return WriteMark(
-            write=mark.write, user=mark.user, names=mark.names, epoch=epoch, entries=entries, is_believed=is_believed
-        )
+        return WriteMark(write=mark.write, user=mark.user, names=mark.names, epoch=epoch, entries=entries)
 
     async def end_write(self, mark: WriteMark, written: Seen | None) -> None:
         """Keep what a write came to, before its user is told. None: nothing was written, or no generation says what.
@@ -329,13 +325,13 @@ class UserPositions:
     async def _written(
         self, mark: WriteMark, name: RepositoryName, marked: UserPosition | None, written: Seen | None, epoch: str
     ) -> None:
-        fresh, birth = self._fresh(), marked.birth if marked is not None and mark.is_believed else ""
+        fresh = self._fresh()
         is_likely = marked is not None and mark.write in marked.writes  # then it changes, so the store is asked
         await self._change(
             epoch,
             mark.user,
             name,
-            lambda known: position_written(known, mark.write, birth, written, fresh),
+            lambda known: position_written(known, mark.write, written, fresh),
             stored=format_position(marked) if marked is not None and is_likely else LOOK_UP,
         )
 

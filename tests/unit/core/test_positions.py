@@ -49,16 +49,16 @@ def test_a_write_under_way_leaves_nothing_to_believe_until_it_has_ended() -> Non
     marked = position_with_write(known, "w", "b")
     assert marked.believed is None
     assert position_shown(marked, "a", seen(16), "c").believed is None
-    assert position_written(marked, "w", "a", seen(17), "c").believed == seen(17)
+    assert position_written(marked, "w", seen(17), "c").believed == seen(17)
     two = position_with_write(marked, "v", "b")
-    assert position_written(two, "w", "a", seen(17), "c").believed is None
+    assert position_written(two, "w", seen(17), "c").believed is None
 
 
 def test_what_no_generation_tells_leaves_nothing_to_believe() -> None:
     known = UserPosition("a", seen(16))
     assert position_shown(known, "a", None, "b") is None
     assert position_shown(known, "a", seen(3, OTHER), "b") is None, "a repository made anew under the name"
-    assert position_written(position_with_write(known, "w", "b"), "w", "a", None, "b") is None
+    assert position_written(position_with_write(known, "w", "b"), "w", None, "b") is None
 
 
 def test_more_writes_than_can_be_kept_apart_leave_the_entry_unknown() -> None:
@@ -67,7 +67,7 @@ def test_more_writes_than_can_be_kept_apart_leave_the_entry_unknown() -> None:
         known = position_with_write(known, f"w{number}", "a")
     assert len(known.writes) == WRITES_MAX + 1
     for number in range(WRITES_MAX + 5):
-        known = position_written(known, f"w{number}", "a", seen(number + 1), "b")
+        known = position_written(known, f"w{number}", seen(number + 1), "b")
     assert known.writes == (MANY,)
     assert known.believed is None
 
@@ -146,7 +146,7 @@ class History:
 
     def write(self):
         write, losses = f"w{self.chance.random()}", self.losses
-        marked = self.change(lambda entry, fresh: self.with_write(entry, write, fresh))
+        self.change(lambda entry, fresh: self.with_write(entry, write, fresh))
         yield
         written = self.publish()
         yield
@@ -154,7 +154,7 @@ class History:
             if losses == self.losses:  # the node dies, and its user misses what they wrote all the same
                 self.tell(written)
             return
-        self.change(lambda entry, fresh: position_written(entry, write, marked.birth, written, fresh))
+        self.change(lambda entry, fresh: position_written(entry, write, written, fresh))
         self.tell(written)
 
     def publish(self) -> Seen:

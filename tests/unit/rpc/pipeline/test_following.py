@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
+from meshnode.core.positions import Seen
 from meshnode.ports import Consistency, ConsistencyLevel
 from meshnode.rpc.pipeline.following import Following
 from meshnode.v1 import ref_pb2
@@ -34,3 +35,15 @@ async def test_a_later_page_establishes_no_position_and_takes_none_back(scene) -
     assert await asked_at(7) == Consistency(ConsistencyLevel.AT_LEAST, 7, ID)
     await asked_at(9, "somebody else's")
     assert await asked_at(9) == Consistency(ConsistencyLevel.AT_LEAST, 9, ID)
+
+
+async def test_a_write_establishes_no_position_since_it_may_be_a_repetition(scene) -> None:
+    positions = scene[0].positions
+
+    async def wanted_after_write(generation: int):
+        await positions.end_write(await positions.begin_write(ANN[:1], [NAME]), Seen(ID, generation))
+        return (await positions.look(ANN[:1], NAME)).wanted
+
+    assert await wanted_after_write(2) is None, "the store may have lost that she saw 7"
+    await positions.show(await positions.look(ANN[:1], NAME), Seen(ID, 7))
+    assert [await wanted_after_write(2), await wanted_after_write(8)] == [Seen(ID, 7), Seen(ID, 8)]
