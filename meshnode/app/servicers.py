@@ -95,7 +95,9 @@ def make_servicers(parts: NodeParts) -> dict[str, object]:
                 forwarder=forwarder,
             ),
             RepositoryConfigServicer(own=own, configs=engine.configs),
-            RepositoryLogServicer(own=own, reads=engine.reads, write_log=engine.write_log),
+            RepositoryLogServicer(
+                own=own, reads=engine.reads, write_log=engine.write_log, following=forwarder.following
+            ),
         ),
         "mesh.v1.TransportService": TransportServicer(engine.transport, parts.packs),
         "mesh.v1.ReplicationService": ReplicationServicer(replication=engine.participant, accounts=accounts),

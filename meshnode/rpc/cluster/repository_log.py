@@ -12,6 +12,7 @@ from meshnode.core.round import SHARES_MAX, Round
 from meshnode.engine.replica.write_log import LogPage, Selection, WriteLog
 from meshnode.ports import Reads
 from meshnode.rpc.pipeline.call import Answer, Call
+from meshnode.rpc.pipeline.following import Following
 from meshnode.rpc.pipeline.page_token import PageToken, format_page_token, parse_page_token
 from meshnode.v1 import repository_log_pb2 as messages
 from meshnode.wire.events import KINDS, reference_change
@@ -26,12 +27,13 @@ REFERENCE_CHARS_MAX: Final = 1_024
 class RepositoryLogServicer:
     """The method of mesh.v1.RepositoryService about who wrote what."""
 
-    def __init__(self, *, own: NodeId, reads: Reads, write_log: WriteLog) -> None:
+    def __init__(self, *, own: NodeId, reads: Reads, write_log: WriteLog, following: Following) -> None:
+        self._following = following
         self._own = own
         self._reads = reads
         self._write_log = write_log
 
-    async def list_writes(self, request: messages.ListWritesRequest, _: Call) -> Answer:
+    async def list_writes(self, request: messages.ListWritesRequest, call: Call) -> Answer:
         """Writes of a repository, newest first."""
         size = page_size_of(request.page_size, default=100, largest=1_000)
         if max(len(request.reference), len(request.actor)) > REFERENCE_CHARS_MAX:
@@ -48,12 +50,13 @@ class RepositoryLogServicer:
         )
         before = Generation(0) if token is None else token.generation
         page = await self._write_log.read(record, selection, before=before, size=size, skip=_number("".join(given)))
-        return messages.ListWritesResponse(
+        answer = messages.ListWritesResponse(
             writes=[_message(round_, edits) for round_, edits in page.writes],
             next_page_token=_next(page, record.repository),
             forgotten_generation=page.forgotten,
             position=position_message(record.generation, self._own, record.repository),
         )
+        return await self._following.shown(record.name, answer, call)
 
 
 def _next(page: LogPage, repository: RepositoryId) -> str:

@@ -93,6 +93,11 @@ class Following:
             await self.positions.show(Look(subjects=call.subjects, name=name), _seen_in(answer, call.method))
         return answer
 
+    async def note_created(self, name: RepositoryName, call: Call) -> None:
+        """End the position in what had a name, before an answer that may tell of its new repository. Raises OutcomeUnknown."""
+        if self.positions is not None and call.subjects and not call.is_forwarded:
+            await self.positions.end_write(await self.positions.begin_write(call.subjects, [name]), None)
+
     async def write(
         self, name: RepositoryName, request: Any, call: Call, write: Callable[[], Awaitable[Answer]]
     ) -> Answer:

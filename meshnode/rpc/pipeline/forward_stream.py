@@ -175,6 +175,7 @@ class StreamForwarder:
                 async with closing(source) as parts:
                     async for part in parts:
                         has_begun = True
+                        await self._following.note_created(name, call)
                         yield part
                 return
             except MeshError as error:

@@ -267,7 +267,9 @@ class Site:
                     own=self.own,
                     configs=RepositoryConfigs(catalog=self.catalog, records=Records(self.catalog, self.supervisor)),
                 ),
-                RepositoryLogServicer(own=self.own, reads=self.reads, write_log=WriteLog(None)),  # type: ignore[arg-type] # asked by no unit test,
+                RepositoryLogServicer(
+                    own=self.own, reads=self.reads, write_log=WriteLog(None), following=forwarder.following
+                ),
             ),
             "mesh.v1.RefService": Parts(
                 RefServicer(own=self.own, reads=self.reads, writes=self.writes, forwarder=forwarder, listings=listings),
