@@ -86,7 +86,9 @@ class Caller:
             )
             return _decoded(answer, body)
 
-        response = await self._passes(method, prepared, ask, timeout_ms)
+        response = await self._passes(
+            method, prepared, ask, timeout_ms, soften=partial(self._soften, method, request, prepared)
+        )
         self._note(method, prepared, response)
         return response
 
@@ -148,7 +150,7 @@ class Caller:
                 ) as messages:
                     async for body in messages:
                         message = _decoded(answer, body)
-                        if not has_begun and prepared is not None:
+                        if prepared is not None:
                             self._note(method, prepared, message)
                         has_begun = True
                         yield message
@@ -158,7 +160,7 @@ class Caller:
                 attempts.note(error)
                 if has_begun or prepared is None or not _is_worth_another_node(method, error):
                     break
-                self._soften(method, prepared, error)
+                self._soften(method, request, prepared, error)
         raise attempts.outcome()
 
     async def _passes(
@@ -169,6 +171,7 @@ class Caller:
         timeout_ms: int,
         *,
         may_repeat: Callable[[], bool] = lambda: True,
+        soften: Callable[[MeshError], None] = lambda _: None,
     ) -> T:
         attempts = self._attempts(method, prepared, timeout_ms)
         async for channel, left_ms in attempts:
@@ -181,8 +184,7 @@ class Caller:
             attempts.note(error)
             if not (may_repeat() and _is_worth_another_node(method, error)):
                 break
-            if prepared is not None:
-                self._soften(method, prepared, error)
+            soften(error)
         raise attempts.outcome()
 
     def _attempts(self, method: Method, prepared: Message | None, timeout_ms: int) -> _Attempts:
@@ -205,15 +207,15 @@ class Caller:
             self._positions.demand(getattr(holder, method.name_field), holder.consistency)
         return copy
 
-    def _soften(self, method: Method, prepared: Message, error: MeshError) -> None:
+    def _soften(self, method: Method, request: Any, prepared: Message, error: MeshError) -> None:
         """After no replica had got as far as was seen before, ask what the catalog says: the name may be another's."""
         if isinstance(error, ReplicaBehind) and method.has_consistency and method.name_field:
             holder = _holder(method, prepared)
-            self._positions.forget(getattr(holder, method.name_field), holder.consistency)
+            is_demanded = not _holder(method, request).consistency.level
+            self._positions.forget(getattr(holder, method.name_field), holder.consistency, is_demanded=is_demanded)
 
     def _note(self, method: Method, prepared: Message, response: Message) -> None:
-        if method.name_field:
-            self._positions.note(getattr(_holder(method, prepared), method.name_field), response)
+        self._positions.note(method.name_field and getattr(_holder(method, prepared), method.name_field), response)
 
 
 class _Upload:
