@@ -7,7 +7,7 @@ from dataclasses import field
 from enum import Enum
 from typing import Protocol
 
-from meshnode.base.ids import Generation, ObjectId, RefName, RefValue, RepositoryName, RoundId
+from meshnode.base.ids import Generation, ObjectId, RefName, RefValue, RepositoryId, RepositoryName, RoundId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.ports.merges import MergedTree
 from meshnode.ports.operation_requests import OperationRequest
@@ -62,6 +62,7 @@ class OperationResult:
     """What the reference holds now, None for nothing."""
     previous: ObjectId | None = None
     """What the reference held before."""
+    repository: RepositoryId | None = None
     generation: Generation = field(default=Generation(0))
     round_id: RoundId | None = None
     """Round of the write; None where nothing was written."""

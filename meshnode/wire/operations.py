@@ -137,7 +137,7 @@ def result_message(result: OperationResult, own: NodeId) -> operation_pb2.Operat
     """An operation's result."""
     merged = result.merged
     return operation_pb2.OperationResponse(
-        position=position_message(result.generation, own),
+        position=position_message(result.generation, own, result.repository),
         outcome=_OUTCOMES[result.outcome],
         oid=result.oid or "",
         previous_oid=result.previous or "",

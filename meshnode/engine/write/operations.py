@@ -162,6 +162,7 @@ class _Run:
                 outcome=outcome,
                 oid=base.head,
                 previous=base.head,
+                repository=record.repository,
                 generation=snapshot.generation,
                 merged=made.merged,
                 stopped_at=made.stopped_at,
@@ -213,6 +214,7 @@ class _Run:
             outcome=Outcome.WRITTEN,
             oid=made.new,
             previous=base.head,
+            repository=record.repository,
             generation=result.generation,
             round_id=result.round_id,
         )
@@ -268,6 +270,7 @@ def _repeated(done: Round, target: Target) -> OperationResult:
         outcome=Outcome.WRITTEN,
         oid=None if edit.new is None else ObjectId(edit.new),
         previous=None if edit.old is None else ObjectId(edit.old),
+        repository=done.repository,
         generation=done.generation,
         round_id=done.round_id,
         is_repetition=True,

@@ -153,6 +153,25 @@ def test_name_that_was_given_to_another_repository_is_read_all_the_same(own: Clu
     asyncio.run(story())
 
 
+def test_an_operation_and_its_repetition_tell_which_repository_they_wrote_to(own: Cluster, name: str) -> None:
+    request = operation_pb2.CreateCommitRequest(
+        repository=name,
+        branch="refs/heads/main",
+        author={"name": "Ada", "email": "ada@example.org"},
+        message="Begin",
+        actions=[{"kind": "KIND_CREATE", "path": b"README", "content": b""}],
+        request_key="once",
+    )
+
+    async def story() -> None:
+        async with connect(own) as mesh:
+            created = await mesh.repository.create(repository_pb2.CreateRequest(name=name))
+            for _ in range(2):
+                assert (await mesh.operation.create_commit(request)).position.repository_id == created.repository.id
+
+    asyncio.run(story())
+
+
 def test_same_request_key_is_one_write(own: Cluster, name: str) -> None:
     async def story() -> None:
         async with connect(own) as mesh:
