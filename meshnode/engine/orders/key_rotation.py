@@ -48,6 +48,8 @@ log = logging.getLogger("meshnode.engine")
 
 POLL_MS: Final = 1_000
 """How often a rotation under way is looked at; nothing here is in a hurry."""
+RETRY_MS: Final = 60_000
+"""Pause after the key files could not be used. To give up would leave the old key believed for ever."""
 _ATTEMPTS_MAX: Final = 4
 
 
@@ -95,6 +97,7 @@ class KeyRotation:
         """Begin to replace this node's key; where that is under way, only say how far it is."""
         announce_ms = check_announce(announce_s) * 1_000
         async with self._turn:
+            self._is_wanted.set()  # now: a write may take effect though this call ends in it
             now = await self._read()
             if now.phase is Phase.IDLE:
                 await asyncio.to_thread(self.files.make_next)
@@ -108,12 +111,12 @@ class KeyRotation:
                     is_finish_wanted=False,
                 )
                 await self._write(now, replace(now.node, public_keys=keys), times, "key_announced")
-        self._is_wanted.set()
         return await self.state(self.own)
 
     async def finish(self) -> KeyRotationState:
         """Let the old key go as soon as nothing signed with it can be on its way; the new one is in use first."""
         async with self._turn:
+            self._is_wanted.set()  # now: a write may take effect though this call ends in it
             now = await self._read()
             if now.phase in {Phase.ANNOUNCED, Phase.SWITCHED, Phase.OVERLAP} and not _is_finishing(now.times):
                 now_ms = self.clock.wall_ms()
@@ -126,7 +129,6 @@ class KeyRotation:
                     is_finish_wanted=True,
                 )
                 await self._write(now, now.node, wanted, "key_finish_wanted")
-        self._is_wanted.set()
         return await self.state(self.own)
 
     async def state(self, node: NodeId) -> KeyRotationState:
@@ -233,7 +235,9 @@ class KeyRotation:
             log.warning("key_rotation_postponed", extra={"error": str(error)})
         except MeshError as error:
             log.error("key_rotation_failed", extra={"error": str(error)})  # noqa: TRY400 - a fact for the operator
-            return Phase.IDLE
+            if isinstance(error, NotFound | InvariantViolated):
+                return Phase.IDLE
+            await self.clock.sleep(RETRY_MS)
         return None
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -20,6 +22,7 @@ from meshnode.core.rotation import OVERLAP_MS, OVERLAP_MS_MIN, Phase, rotation_k
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.orders.key_rotation import KeyRotation
 from meshnode.ports import Catalog, Delete, Put
+from tests.sim.virtual_time import run_virtual
 from tests.unit.auth.parties import StillClock
 from tests.unit.rpc.fakes import node_entry
 from tests.unit.wire.samples import N1
@@ -284,3 +287,39 @@ async def test_too_short_a_time_is_refused_before_anything_is_made(bench: Bench)
     with pytest.raises(InvalidRequest):
         await rotation.rotate(1)
     assert not (bench.directory / "node.pem.next").exists()
+
+
+class RunningClock(StillClock):
+    async def sleep(self, duration_ms: int) -> None:
+        self.now_ms += duration_ms
+        await asyncio.sleep(duration_ms / 1_000)
+
+
+@pytest.mark.parametrize("fault", ["answer lost", "caller gone", "disk"])
+def test_the_old_key_goes_unasked_after_a_passing_fault(tmp_path: Path, monkeypatch, fault: str) -> None:
+    bench, faults = Bench(tmp_path, clock=RunningClock()), {fault}
+
+    async def lose_answer(call: CatalogCall) -> None:
+        if call.moment is Moment.AFTER and call.operation == "transact" and faults - {"disk"}:
+            raise OutcomeUnknown("away") if faults.pop() == "answer lost" else asyncio.CancelledError
+
+    async def on_disk(work):
+        if work.__name__ == "adopt_next" and faults:
+            raise InvalidRequest(faults.pop())
+        return work()
+
+    async def story() -> list[str]:
+        await bench.prepare()
+        rotation = await bench.start(bench.catalog.client(lose_answer))
+        rotation.start()
+        await asyncio.sleep(1)
+        with suppress(OutcomeUnknown, asyncio.CancelledError):
+            await rotation.rotate(0)
+        await asyncio.sleep(200)
+        await rotation.supervisor.close()
+        return await bench.listed()
+
+    monkeypatch.setattr(asyncio, "to_thread", on_disk)
+    monkeypatch.setattr("meshnode.core.rotation.OVERLAP_MS", 1_000)
+    assert run_virtual(story()) == [made(2).key_id]
+    assert not faults
