@@ -114,7 +114,11 @@ async def _rotate(
         endpoints=[endpoint],
     )
     remember_keys(target, answer.keys)
+    if is_finish and len(answer.keys.keys) == 1:
+        print_note("no rotation is under way, and no key was made: the command without --finish begins one")
     if not is_finish:
+        if answer.keys.drop_at_ms:
+            print_note("no key was made: the last rotation is not over; end it with --finish, then ask again")
         return answer.keys
     with progress("waiting until the old key is not needed any more"):
         keys = await _wait_for_one(client, answer.keys)

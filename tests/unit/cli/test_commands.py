@@ -1121,6 +1121,13 @@ def test_finish_waits_until_one_key_is_left_and_pins_that(scene: Scene) -> None:
     assert pinned(scene) == (scene.cluster.nodes[0].public_key,)
 
 
+def test_a_rotation_that_replaces_nothing_says_so(scene: Scene) -> None:
+    answers = [keys_of(scene, "old", drop_at_ms=1), keys_of(scene), keys_of(scene, "new", switch_at_ms=1)]
+    scene.answer(CLUSTER + "RotateNodeKey", lambda _: cluster_keys_pb2.RotateNodeKeyResponse(keys=answers.pop()))
+    told = [scene.run("node", "rotate-key", "n2", *flags).stderr for flags in ((), ("--finish",), ())]
+    assert ["no key was made" in one for one in told] == [False, True, True]
+
+
 def test_keys_are_shown(scene: Scene) -> None:
     answer = cluster_keys_pb2.GetNodeKeysResponse(keys=keys_of(scene, "old", drop_at_ms=1_800_000_000_000))
     scene.answer(CLUSTER + "GetNodeKeys", lambda _: answer)
