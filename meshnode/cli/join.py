@@ -10,6 +10,7 @@ any time: the cluster says again what it said, and a settings file that exists i
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -144,19 +145,22 @@ def join(
             http=http,
             grpc_url=grpc_url,
             http_url=http_url,
-            http_cert_file=http_cert_file,
-            http_key_file=http_key_file,
+            http_cert_file=_lasting(http_cert_file),
+            http_key_file=_lasting(http_key_file),
         ),
         tls=TlsSettings(
-            cert_file=cert_file, key_file=cert_key_file, ca_file=ca_file, is_plaintext_allowed=allow_plaintext
+            cert_file=_lasting(cert_file),
+            key_file=_lasting(cert_key_file),
+            ca_file=_lasting(ca_file),
+            is_plaintext_allowed=allow_plaintext,
         ),
         catalog=CatalogSettings(
             url=catalog_url,
-            ca_file=catalog_ca_file,
-            cert_file=catalog_cert_file,
-            key_file=catalog_key_file,
+            ca_file=_lasting(catalog_ca_file),
+            cert_file=_lasting(catalog_cert_file),
+            key_file=_lasting(catalog_key_file),
             username=catalog_username,
-            password_file=catalog_password_file,
+            password_file=_lasting(catalog_password_file),
         ),
     )
     proof = InvitationSecret.parse(_read_secret(secret, secret_file))
@@ -171,10 +175,14 @@ def join(
 
 
 def _join(options: _JoinOptions, secret: InvitationSecret, servers: list[JoinServer], *, is_json: bool) -> Path:
+    node = options.node
+    if (known := read_belonging(options.data)) is not None:  # before the cluster lists a node that could never start
+        node = parse_node_id(node or known.node)
+        check_belonging(known, replace(known, node=node), options.data)
     key = load_or_create_private_key(options.data / "node.pem")
     claim = JoinClaim(
         invitation=secret.invitation,
-        node=options.node,
+        node=node,
         grpc_url=options.grpc_url,
         http_url=check_http_url(options.http_url),
         zone=options.zone,
@@ -231,17 +239,9 @@ def _join(options: _JoinOptions, secret: InvitationSecret, servers: list[JoinSer
 def _config_of(options: _JoinOptions, node: str, zone: str, weight: int, *, told: CatalogSettings) -> Config:
     """The new node's settings: the command line's, completed by what the cluster told."""
     catalog = options.catalog
-    if not catalog.url:
-        username = catalog.username or told.username
-        catalog = CatalogSettings(
-            url=told.url,
-            prefix=told.prefix,
-            ca_file=catalog.ca_file,
-            cert_file=catalog.cert_file,
-            key_file=catalog.key_file,
-            username=username,
-            password_file=catalog.password_file,
-        )
+    # Under another URL the catalog may know this machine by its certificate alone.
+    username = told.username if catalog.password_file or not catalog.url else ""
+    catalog = replace(catalog, url=catalog.url or told.url, prefix=told.prefix, username=catalog.username or username)
     return Config(
         node=NodeSettings(
             id=node, data=options.data, zone=zone or NodeSettings.zone, weight=weight or NodeSettings.weight
@@ -264,6 +264,12 @@ def _settings_file(options: _JoinOptions, config: Config) -> Path:
             exit_code=ExitCode.USAGE,
         ) from error
     return options.data / "meshnode.toml"
+
+
+def _lasting(file: str) -> str:
+    """A file that is here, by a name that holds wherever the node is started."""
+    path = Path(file)
+    return str(path.absolute()) if file and not path.is_absolute() and is_there(path) else file
 
 
 def _read_secret(secret: str, file: Path | None) -> str:

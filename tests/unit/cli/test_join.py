@@ -7,14 +7,14 @@ import json
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import grpc
 import pytest
 from click.testing import Result
 
-from meshnode.auth.identity import read_belonging
+from meshnode.auth.identity import Belonging, read_belonging, write_belonging
 from meshnode.auth.invitations import CatalogAccess, InvitationSecret, prove_answer
 from meshnode.base.errors import MeshError
 from meshnode.catalog.memory import MemoryCatalog
@@ -284,3 +284,25 @@ def test_durations_are_read(text: str, seconds: int) -> None:
 def test_what_is_no_duration_is_refused(text: str) -> None:
     result = run_cli("node", "invite", "--expires", text, "--server", "http://x:1")
     assert result.exit_code == 2
+
+
+def test_a_catalog_under_another_name_keeps_the_clusters_prefix_and_user(door: Door, home: Path, monkeypatch) -> None:
+    door.access = CatalogAccess(url="etcd://e1:2379", prefix="/team/", is_tls=False, username="mesh")
+    monkeypatch.chdir(home)
+    (home / "word").write_text("sesame")
+    options = ("--id", "n4", "--catalog", "etcd://near:2379", "--catalog-password-file", "word")
+    result = join(door, home, "--secret", door.invite(), *options)
+    assert result.exit_code == 0, result.stderr
+    catalog = load_config(home / "meshnode.toml", {}).catalog
+    assert (catalog.url, catalog.prefix, catalog.username) == ("etcd://near:2379", "/team/", "mesh")
+    assert catalog.password_file == str(home / "word"), "the node is started in another directory"
+
+
+@pytest.mark.parametrize(("invited", "options"), [(None, ["--id", "n5"]), ("n5", [])])
+def test_the_directory_of_a_removed_node_gets_its_key_listed_under_no_other_id(
+    door: Door, home: Path, invited, options
+):
+    write_belonging(home, Belonging(node="n4", cluster_id="c" * 32))
+    result = join(door, home, "--secret", door.invite(replace(ANY, node=invited)), *options)
+    assert (result.exit_code, "another node" in result.stderr) == (5, True)
+    assert not asyncio.run(door.joining.catalog.range("nodes/"))
