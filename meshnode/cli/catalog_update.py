@@ -19,9 +19,11 @@ from meshnode.cli.local import Begin
 from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.cli.refill import BATCH, entries_of
 from meshnode.core.cluster import ClusterSettings, decode_settings, encode_settings
+from meshnode.core.joining import InvitationState, decode_invitation, encode_invitation
 from meshnode.core.keys import (
     CLUSTER,
     CONFIGS,
+    INVITATIONS,
     MIRROR_STATES,
     NAMES,
     NODES,
@@ -74,7 +76,7 @@ async def read_now(catalog: Catalog, cluster_id: str) -> CatalogNow | None:
             advice="name the directory of that cluster with --data, or remove that catalog for good first",
             exit_code=ExitCode.REFUSED,
         )
-    prefixes = (RECORDS, NAMES, PARTITIONS, NODES, CONFIGS, MIRROR_STATES)
+    prefixes = (RECORDS, NAMES, PARTITIONS, NODES, CONFIGS, MIRROR_STATES, INVITATIONS)
     found = {prefix: await read_all(catalog, prefix) for prefix in prefixes}
     partitions = [decode_partition(entry.value) for entry in found[PARTITIONS]]
     if len([one for one in partitions if one.family is None]) != known.partition_count:
@@ -122,7 +124,19 @@ def plan_writes(
     gone = [key for key in now.entries if key.startswith(NAMES) and key not in wanted]
     gone += [key for key in (POSITIONS,) if key in now.entries]  # of an epoch that may have ended since the backup
     changed = [key for key, value in wanted.items() if key not in now.entries or _plain(now.entries[key]) != value]
-    return [*_detachments(now, plan), *(Delete(key) for key in gone), *(Put(key, wanted[key]) for key in changed)]
+    return [
+        *(_revocations(now) if changed else ()),
+        *_detachments(now, plan),
+        *(Delete(key) for key in gone),
+        *(Put(key, wanted[key]) for key in changed),
+    ]
+
+
+def _revocations(now: CatalogNow) -> Iterator[Put]:
+    """What was open at a backup may have been used or revoked since. To be written first, like `_detachments`."""
+    for key, entry in now.entries.items():
+        if key.startswith(INVITATIONS) and (found := decode_invitation(entry.value)).state is InvitationState.OPEN:
+            yield Put(key, encode_invitation(replace(found, state=InvitationState.REVOKED)))
 
 
 def _mirrors(configs: Sequence[Entry]) -> Iterator[RepositoryId]:

@@ -33,7 +33,7 @@ def list_missing_since_backup() -> list[Missing]:
     return [
         Missing(
             "whatever was changed since the backup of configurations of repositories, applications and their keys, replication"
-            " factors, states of nodes and invitations",
+            " factors, states of nodes and invitations (open ones are revoked where anything else changes)",
             "the nodes' logs tell who changed what: administrative_act_ended",
         )
     ]

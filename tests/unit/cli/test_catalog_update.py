@@ -22,9 +22,13 @@ from meshnode.core.record import decode_record
 from meshnode.core.repository_config import RepositoryConfig, decode_repository_config, encode_repository_config
 from meshnode.core.round import WriteKind
 from meshnode.core.shared_settings import SharedSettings
+from meshnode.engine.orders.joining import Joining
 from meshnode.ports import Delete, Put
+from tests.unit.auth.parties import StillClock
+from tests.unit.cli.test_join import ANY
 from tests.unit.cli.test_refill import NODES, PARTITIONS
 from tests.unit.core.test_rebuild import KEY, N1, N2, N3, N4, NAME, node, prepared, replica
+from tests.unit.rpc.fakes import FakeMembership
 
 SETTINGS = ClusterSettings(cluster_id="c" * 32, partition_count=len(PARTITIONS), replication_factor=3)
 
@@ -123,3 +127,13 @@ async def test_a_backup_from_amid_a_rotation_brings_no_old_key_back(listed, left
     await bring_up(catalog, heard(7))
     (entry,) = await catalog.get([node_key(N1)])
     assert decode_node(entry.value).public_keys == left
+
+
+async def test_an_invitation_out_of_a_backup_lets_no_second_machine_in() -> None:
+    catalog = await backup(7)
+    await bring_up(catalog, heard(7))
+    joining = Joining(catalog=catalog, membership=FakeMembership(), clock=StillClock(), skew_ms=0)
+    await joining.invite(ANY, "app:operator")
+    for generation, state in ((7, "open"), (9, "revoked")):
+        await bring_up(catalog, heard(generation))
+        assert [one.state.value for one in await joining.invitations()] == [state]
