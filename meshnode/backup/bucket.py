@@ -152,16 +152,25 @@ class BucketStorage:
             raise
 
     async def read(self, name: str) -> AsyncIterator[bytes]:
-        """Download a file."""
-        with self._errors(name):
-            answer = await self._obstore.get_async(self._store, name)
-            stream = answer.stream(min_chunk_size=1 << 20)
+        """Download a file, by as many requests as bring more of it: a large one outlasts a request's time and its retries."""
+        offset = 0
         while True:
+            start = offset
             with self._errors(name):
-                chunk = await anext(stream, None)
-            if chunk is None:
-                return
-            yield bytes(chunk)
+                options = {"range": {"offset": start}} if start else {}
+                answer = await self._obstore.get_async(self._store, name, options=options)
+                stream = answer.stream(min_chunk_size=1 << 20)
+            try:
+                while True:
+                    with self._errors(name):
+                        chunk = await anext(stream, None)
+                    if chunk is None:
+                        return
+                    offset += len(chunk)
+                    yield bytes(chunk)
+            except StorageFailed:
+                if offset == start:
+                    raise
 
     async def list(self, folder: str = "") -> AsyncIterator[StoredFile]:
         """All objects below the folder."""
