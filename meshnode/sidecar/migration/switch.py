@@ -19,7 +19,7 @@ from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, RefConf
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue
 from meshnode.base.iterators import closing
 from meshnode.core.refs import digest_of
-from meshnode.git.disk.files import on_disk
+from meshnode.git.disk.files import on_disk, sync_directory
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.queries import PLAIN
 from meshnode.git.replica.left_locks import remove_left_locks
@@ -176,6 +176,7 @@ class Switch:
                 continue
             if await process.wait() != 0:
                 raise Corrupt("git refused the objects of the cluster", detail=process.stderr_tail.strip()[-300:])
+        await on_disk(sync_directory, view.git_dir / "objects" / "pack")  # git syncs the files, not their names
 
     async def _pack(self, request: repository_pb2.GetBundleRequest) -> AsyncGenerator[bytes, None]:
         """The pack of a bundle, without the header."""
