@@ -85,6 +85,14 @@ def give_back(git_dir: Path, modes: Mapping[str, int]) -> None:
         _unlock(git_dir / f"{name}.lock")
 
 
+def sync_given_back(git_dir: Path) -> None:
+    """Have no lock come back by a power cut."""
+    for folder, _, _ in os.walk(git_dir / "refs"):
+        with suppress(FileNotFoundError):  # others are at work again
+            sync_directory(Path(folder))
+    sync_directory(git_dir)
+
+
 def is_held(git_dir: Path) -> bool:
     """Whether a repository is held, or was being held or given back when that was interrupted."""
     return _is_ours(git_dir / "packed-refs.lock")

@@ -43,7 +43,7 @@ from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
 from meshnode.ports import Clock, Entropy
-from meshnode.sidecar.foreign.hold import LEFT_BEHIND, find_late, give_back, is_held
+from meshnode.sidecar.foreign.hold import LEFT_BEHIND, find_late, give_back, is_held, sync_given_back
 from meshnode.sidecar.foreign.places import Place, Places
 from meshnode.sidecar.foreign.refs import read_references
 from meshnode.sidecar.foreign.repositories import usable_name
@@ -279,8 +279,13 @@ class Migrator:
             raise NotFound("it is not in its old place any more")
         if move.state is State.UNDOING:
             await self._switch.back(move, await self._views.open(place.path))
-            return
         await self._give_back(move, place)
+        if move.state in {State.UNDOING, State.UNDONE}:
+            await on_disk(sync_given_back, place.path)
+            await self.table.put(
+                replace(self.table.moves[move.name], modes={}, reason="")
+            )  # a later hold is another move's
+            return
         if move.repository_id and not await self._copies.has_one(move):  # what has the name there is somebody else's
             move = replace(move, repository_id="", request_key=self._entropy.new_id())
             await self.table.put(move)

@@ -120,7 +120,7 @@ class MoveTable:
         return move is not None and move.state in IN_CLUSTER
 
     def has_held(self, name: RepositoryName) -> bool:
-        """Whether a switch of that name has ever begun: else a hold on its place is another one's."""
+        """Whether a switch of that name has begun, and was not undone: else a hold on its place is another one's."""
         move = self.moves.get(name)
         return move is not None and bool(move.modes)
 

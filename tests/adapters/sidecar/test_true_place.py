@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from dataclasses import replace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -12,7 +12,7 @@ from meshnode.base.errors import Hindered, MeshError, PeerUnavailable
 from meshnode.base.iterators import once
 from meshnode.git.process.command import GitCommands
 from meshnode.ports import TransportRequest
-from meshnode.sidecar.foreign.hold import folder_modes, give_back, is_held, write_held
+from meshnode.sidecar.foreign.hold import folder_modes, give_back, is_held, take_hold, write_held
 from meshnode.sidecar.foreign.places import FolderPlaces, ListedPlaces
 from meshnode.sidecar.migration.plan import make_plan
 from meshnode.sidecar.migration.table import State
@@ -262,7 +262,7 @@ async def test_an_undo_is_not_told_as_done_while_its_locks_are_there(sidecar, mo
 
     monkeypatch.setattr(sidecar.parts.table, "put", put_and_ask)
     await undo(sidecar)
-    assert told == ["undoing", "undoing"]
+    assert told == ["undoing"] * 3
 
 
 async def test_a_page_of_names_does_not_look_at_all_that_have_moved(sidecar, tmp_path, monkeypatch):
@@ -291,3 +291,19 @@ async def test_an_obstacle_in_the_old_place_says_nothing_of_an_earlier_copy(side
     await ended(sidecar, "stayed")
     with emptied(tmp_path / "repos"):
         await assert_refused(sidecar, make_bare(tmp_path / "work.git"), "has not moved")
+
+
+async def test_a_name_that_was_undone_has_no_claim_to_a_later_hold(sidecar, bare, tmp_path):
+    await undo(sidecar)
+    take_hold(bare, "sha1")  # as a move under another name does
+    await sidecar.parts.migrator.give_back_interrupted()
+    assert is_held(bare)
+    await assert_refused(sidecar, make_bare(tmp_path / "work.git"), "old place of a repository that has moved")
+
+
+async def test_an_undo_whose_locks_do_not_go_at_once_stays_an_undo(sidecar, bare, monkeypatch):
+    monkeypatch.setattr(
+        "meshnode.sidecar.migration.switch.give_back", Mock(side_effect=Hindered("too many open files"))
+    )
+    await undo(sidecar)
+    assert not is_held(bare)
