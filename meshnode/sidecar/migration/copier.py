@@ -13,7 +13,7 @@ from contextlib import aclosing
 from typing import Final
 
 from meshnode.base.errors import InvalidRequest, RefConflict
-from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, RepositoryName, symbolic, zero_oid
+from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, RepositoryName, symbolic, symbolic_target, zero_oid
 from meshnode.core.default_branch import BRANCHES
 from meshnode.core.refs import RefEdit, edits_between
 from meshnode.git.disk.files import on_disk
@@ -33,6 +33,7 @@ from meshnode.wire.transport import CHUNK_BYTES_MAX
 EDITS_MAX: Final = 50_000
 """References of one push."""
 REPORT_BYTES_MAX: Final = 256 << 20
+_NO_BRANCH: Final = BRANCHES + "deleted-before-the-move"
 _PAGE: Final = 50_000
 _MESSAGE_BYTES: Final = 512 << 10
 _TINY_REFERENCES_MAX: Final = 100
@@ -86,15 +87,21 @@ class Copier:
             RefConflict: the cluster refused some (field `refused`). MeshError: as for a push.
         """
         there = await self.references(name)
-        if content.default_branch is not None and there.get(HEAD) != symbolic(content.default_branch):
-            request = ref_pb2.SetDefaultBranchRequest(repository=name, name=content.default_branch)
-            await self._cluster.api.ref.set_default_branch(request)
+        branch = content.default_branch or symbolic_target(there[HEAD])
+        is_deleted = branch in there and branch not in content.objects  # which a cluster refuses of a default branch
+        if branch is not None and (is_deleted or there[HEAD] != symbolic(branch)):
+            await self._set_default(name, _NO_BRANCH if is_deleted else branch)
         current = {ref: value for ref, value in there.items() if ref != HEAD}
         wanted = {ref: RefValue(oid) for ref, oid in content.objects.items()}
         edits = edits_between(current, wanted)
         for start in range(0, len(edits), EDITS_MAX):
             await self._push(name, view, edits[start : start + EDITS_MAX], current)
+        if branch is not None and is_deleted:
+            await self._set_default(name, branch)
         return len(edits)
+
+    async def _set_default(self, name: RepositoryName, branch: str) -> None:
+        await self._cluster.api.ref.set_default_branch(ref_pb2.SetDefaultBranchRequest(repository=name, name=branch))
 
     async def references(self, name: RepositoryName) -> dict[RefName, RefValue]:
         """What the cluster's copy has, `HEAD` included."""

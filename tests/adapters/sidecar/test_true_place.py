@@ -307,3 +307,11 @@ async def test_an_undo_whose_locks_do_not_go_at_once_stays_an_undo(sidecar, bare
     )
     await undo(sidecar)
     assert not is_held(bare)
+
+
+async def test_a_repository_moves_whose_default_branch_was_deleted_after_its_copy(sidecar, bare):
+    await undo(sidecar)
+    git("branch", "other", "main", cwd=bare)
+    git("update-ref", "-d", "refs/heads/main", cwd=bare)
+    await moved(sidecar)
+    assert await sidecar.git("ls-remote", sidecar.url(NAME), cwd=bare) == git("ls-remote", ".", cwd=bare)
