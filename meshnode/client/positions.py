@@ -7,7 +7,7 @@ catalog; OWN_WRITES asks for the last generation seen here, which costs no catal
 from __future__ import annotations
 
 from enum import Enum
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from meshnode.base.lru import LruCache
 from meshnode.base.repository_names import normalize_text
@@ -25,37 +25,55 @@ class ReadLevel(Enum):
     """Reads are at or past everything this client has seen."""
 
 
+class _Seen(NamedTuple):
+    """How far the repository of a name was seen."""
+
+    generation: int = 0
+    repository_id: str = ""
+    """The repository that the name led to; "" where no answer told."""
+    is_doubted: bool = False
+    """An event has told of another one under the name. It may be an old event, so the next read finds out."""
+
+
+_NOTHING: Final = _Seen()
+
+
 class Positions:
-    """Last seen generations, and which repository each name led to; the least used go first."""
+    """Last seen generations, by repository name; the least used names go first."""
 
     def __init__(self, level: ReadLevel) -> None:
         self._level = level
-        self._ids: LruCache[str, str] = LruCache(REPOSITORIES_MAX)
+        self._seen: LruCache[str, _Seen] = LruCache(REPOSITORIES_MAX)
         self._generations: LruCache[str, int] = LruCache(REPOSITORIES_MAX)
-        """By repository id; by the key of a name where no answer told one, as those of the first release do not."""
+        """By repository id, under whichever name."""
 
     def of(self, name: str) -> int:
         """The last generation seen of a repository; 0 for none."""
-        key = _key_of(name)
-        return self._generations.peek(self._ids.peek(key) or key) or 0
+        seen = self._of(name)
+        return max(seen.generation, self._generations.peek(seen.repository_id) or 0)
+
+    def _of(self, name: str) -> _Seen:
+        return self._seen.peek(_key_of(name)) or _NOTHING
 
     def demand(self, name: str, consistency: Any) -> None:
         """Fill in the consistency of a read that has none."""
+        seen = self._of(name)
         if (
             consistency.level == common_pb2.CONSISTENCY_LEVEL_UNSPECIFIED
             and self._level is ReadLevel.OWN_WRITES
-            and (generation := self.of(name))
+            and seen.generation
+            and not seen.is_doubted
         ):
             consistency.level = common_pb2.CONSISTENCY_LEVEL_AT_LEAST
-            consistency.generation = generation
-            consistency.repository_id = self._ids.peek(_key_of(name)) or ""
+            consistency.generation = self.of(name)
+            consistency.repository_id = seen.repository_id
 
     def forget(self, name: str, consistency: Any, *, is_demanded: bool = False) -> None:
         """Take back what `demand` filled in, or would have: nobody is that far, so the name may be another repository's now."""
         if consistency.level == common_pb2.CONSISTENCY_LEVEL_AT_LEAST and (
             is_demanded or consistency.generation == self.of(name)
         ):
-            self._drop(_key_of(name))
+            self._seen.drop(_key_of(name))
             if self._generations.peek(consistency.repository_id) == consistency.generation:
                 self._generations.drop(consistency.repository_id)
             consistency.level = common_pb2.CONSISTENCY_LEVEL_VERIFIED
@@ -76,30 +94,29 @@ class Positions:
             names.append(response.repository.name)
         repository, generation = response.position.repository_id, response.position.generation
         self._raise(repository, generation)
-        for key in map(_key_of, filter(None, names)):
-            if repository:
-                self._raise(repository, self._generations.peek(key) or 0)
-                self._generations.drop(key)
-                self._ids.put(key, repository)
-            else:
-                self._raise(self._ids.peek(key) or key, generation)
+        for one in filter(None, names):
+            seen = self._of(one)
+            is_another = "" != repository != seen.repository_id != ""
+            furthest = generation if is_another else max(seen.generation, generation)
+            self._seen.put(
+                _key_of(one), _Seen(furthest, repository) if repository else seen._replace(generation=furthest)
+            )
 
     def _note_events(self, *events: event_pb2.Change | event_pb2.Gap | event_pb2.Standing) -> None:
-        """An event may be an old one, so it does not say what a name leads to: where it differs, the next read finds out."""
         for told in events:
             self._raise(told.repository_id, told.generation)
-            if self._ids.peek(key := _key_of(told.name)) != told.repository_id:
-                self._drop(key)
+            if (seen := self._of(told.name)) is _NOTHING:
+                continue
+            if seen.repository_id == told.repository_id:
+                self._seen.put(_key_of(told.name), seen._replace(generation=self.of(told.name)))
+            else:
+                self._seen.put(_key_of(told.name), seen._replace(is_doubted=True))
 
     def _raise(self, repository: str, generation: int) -> None:
         if repository and generation:
             self._generations.put(repository, max(generation, self._generations.peek(repository) or 0))
 
-    def _drop(self, key: str) -> None:
-        self._ids.drop(key)
-        self._generations.drop(key)
-
 
 def _key_of(name: str) -> str:
-    """A name however it was typed, and like no id."""
-    return "/" + normalize_text(name).removesuffix(".git")
+    """A name however it was typed."""
+    return normalize_text(name).removesuffix(".git")

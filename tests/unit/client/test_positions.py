@@ -136,3 +136,16 @@ async def test_all_reads_that_meet_another_repository_under_the_name_go_on_verif
     refs = services.RefService(caller_of(positions, unary=unary))
     await asyncio.gather(*(refs.list_refs(ref_pb2.ListRefsRequest(repository=NAME)) for _ in range(2)))
     assert asked(positions) == (1, B)
+
+
+@pytest.mark.parametrize("known", [A, ""])
+def test_no_event_takes_back_what_was_last_seen(known, monkeypatch) -> None:
+    monkeypatch.setattr("meshnode.client.positions.REPOSITORIES_MAX", 1)
+    positions = Positions(ReadLevel.OWN_WRITES)
+    seen(positions, 5, known)
+    for name in ("team/other", NAME):
+        positions.note("", event_pb2.WatchResponse(change={"name": name, "generation": 2, "repository_id": B}))
+        assert positions.of(NAME) == 5
+    assert asked(positions) == (0, "")
+    seen(positions, 6, A)
+    assert asked(positions) == (6, A)
