@@ -123,7 +123,7 @@ def is_newer(truth: Truth | None, record: Record, held: Holders, partition: Part
     for one in held.values():
         if one.position == truth.position and len(one.recent) > age:
             return one.recent[-1 - age] == record.round_id
-    if any(node in held and held[node].generation > record.generation for node in consistent_nodes(record, partition)):
+    if any(node in held and held[node].position == truth.position for node in consistent_nodes(record, partition)):
         return True
     there = Position(record.generation, record.round_id)
     staying = [node for node, one in held.items() if one.position == there and not stands_at(one, truth)]

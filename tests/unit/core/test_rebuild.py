@@ -610,3 +610,10 @@ def test_every_repository_keeps_a_replica_that_has_it_however_low_the_factor(hol
         found = plan_rebuild(accounts, planned, factor=factor, restored=catalog)
         partition = found.partition(KEY.home)
         assert all(set(partition.accountable) - one.record.inconsistent for one in found.decisions)
+
+
+def test_a_replica_that_is_believed_vouches_for_its_own_line_only() -> None:
+    accounts = [node(N1, replica(10)), node(N2, replica(10)), node(N3, replica(11)), node(N4, replica(60, mark="f"))]
+    (decision,) = update(restored(a_record(10)), *accounts).decisions
+    assert decision.record.round_id != round_id(60, "f")
+    assert "another line" in decision.doubts[-1]
