@@ -123,9 +123,8 @@ def place_replicas(
             continue
         ranked = sorted(counted, key=lambda node: (-counted[node], node not in partition.replicas, node))
         nodes = tuple(dict.fromkeys([*ranked, *partition.replicas]))[: partition.factor or layout.factor]
-        for some in holders[
-            number
-        ]:  # more than the factor, if need be: moves take them away when the others have it all
+        # More than the factor, if need be: moves take them away when the others have it all.
+        for some in holders[number]:
             if some.isdisjoint(nodes):
                 nodes += (next(node for node in ranked if node in some),)
         elsewhere = replace(partition, replicas=nodes, joining=(), listed=(), leaving=(), target=())

@@ -282,9 +282,8 @@ class Migrator:
         await self._give_back(move, place)
         if move.state in {State.UNDOING, State.UNDONE}:
             await on_disk(sync_given_back, place.path)
-            await self.table.put(
-                replace(self.table.moves[move.name], modes={}, reason="")
-            )  # a later hold is another move's
+            # Without modes it has no claim to a later hold.
+            await self.table.put(replace(self.table.moves[move.name], modes={}, reason=""))
             return
         if move.repository_id and not await self._copies.has_one(move):  # what has the name there is somebody else's
             move = replace(move, repository_id="", request_key=self._entropy.new_id())
