@@ -13,6 +13,7 @@ from pathlib import Path
 from meshnode.engine.replica.upkeeper import AT_REST_MS
 from tests.bench.api_load import ApiLoad
 from tests.bench.clients import seconds_of_git
+from tests.bench.least_cluster import running_least_cluster
 from tests.bench.measure import Row, interleave, processor_s
 from tests.bench.push_load import PushLoad
 from tests.bench.refs import crowd
@@ -43,6 +44,7 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=60, repositories=32, rounds=2, aim="at most 0.5x, then 0.25x")
     _compare(bench, writers=32, pushes=60, repositories=32, is_roaming=True, rounds=2, aim="at most 0.5x, then 0.25x")
     _compare(bench, writers=32, pushes=30, repositories=8, rounds=2, aim="told")
+    _compare_least(bench, writers=32, pushes=2 if bench.is_quick else 30)
     _wear(bench, writers=32, pushes=2 if bench.is_quick else 9, turns=bench.rounds(9))
     _compare_cold(bench, repositories=6 if bench.is_quick else 384, at_once=3 if bench.is_quick else 32)
 
@@ -174,6 +176,37 @@ def _compare(
     note = f"{told}; {1000 * statistics.median(spent):.1f} ms of processor time on all nodes"
     note += f", {1000 * statistics.mean(spent_in_all):.1f} ms until they have come to rest"
     bench.table.add(Row(f"a small push of {writers} writers, {where}", ours, other, aim, note))
+
+
+def _compare_least(bench: Bench, *, writers: int, pushes: int) -> None:
+    """Processor time of all nodes for a push, against that of their libraries alone: how much of it better code could save."""
+    cluster = bench.cluster
+    nodes = [cluster.http_port(node) for node in cluster.numbers], [cluster.pid(node) for node in cluster.numbers]
+
+    def begin(slugs: list[str], ports: list[int], pids: list[int]) -> Callable[[int], float]:
+        load = PushLoad(slugs, writers)
+        load.begin(ports)
+
+        def turn(_: int) -> float:
+            load.prepare(pushes)
+            _wait_for_housekeeping(bench, quiet_s=REST_S)
+            before = processor_s(pids)
+            load.run(ports)
+            assert not load.failures, load.failures[0]
+            return (processor_s(pids) - before) / load.sent
+
+        return turn
+
+    each = [f"agents/least/{number}" for number in range(writers)]
+    with running_least_cluster(bench.work / "least-cluster") as least:
+        ways = {
+            "a branch each": begin(["agents/least/one"], *nodes),
+            "a repository each": begin(each, *nodes),
+            "the least cluster": begin(each, *least),
+        }
+        *ours, other = interleave(ways, rounds=bench.rounds(5))
+    for series in ours:
+        bench.table.add(Row(f"processor time for a push of {writers} writers, {series.name}", series, other, "told"))
 
 
 def _compare_cold(bench: Bench, *, repositories: int, at_once: int) -> None:
