@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from meshnode.base.errors import Corrupt, TooLarge
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.journal import pack_id_of
-from meshnode.git.replica.packs import KINDS, apply_delta, open_pack
+from meshnode.git.replica.pack_deltas import apply_delta
+from meshnode.git.replica.packs import KINDS, open_pack
 from tests.fuzz.inputs import Draw, damaged, directory
 
 OIDS = tuple(ObjectId(sha1(bytes([place])).hexdigest()) for place in range(6))

@@ -11,6 +11,8 @@ from itertools import accumulate
 from typing import Final
 
 HASHES: Final = {"sha1": hashlib.sha1, "sha256": hashlib.sha256}
+SIZE_BITS_MAX: Final = 63
+"""Most bits of a length that is written seven bits a byte: a number of a megabyte would take minutes to put together."""
 _FANOUT: Final = struct.Struct(">256I")
 
 Placed = tuple[bytes, int, int]

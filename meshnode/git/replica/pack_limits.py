@@ -20,7 +20,8 @@ from typing import Final
 
 from meshnode.base.errors import InvalidRequest
 from meshnode.config import PushSettings
-from meshnode.git.replica.packs import KINDS, OFS_DELTA, PACK_HEADER_BYTES, REF_DELTA, SIZE_BITS_MAX, open_pack
+from meshnode.git.replica.pack_format import SIZE_BITS_MAX
+from meshnode.git.replica.packs import KINDS, OFS_DELTA, PACK_HEADER_BYTES, REF_DELTA, open_pack
 from meshnode.ports import Sender
 
 SWELLING_MAX: Final = 100

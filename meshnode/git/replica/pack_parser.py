@@ -22,8 +22,9 @@ from meshnode.base.structs import struct
 from meshnode.git.replica.deflating import deflate
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.object_ids import object_id
-from meshnode.git.replica.pack_format import checksum_of, format_entry_header
-from meshnode.git.replica.packs import KINDS, OFS_DELTA, REF_DELTA, SIZE_BITS_MAX, apply_delta, made_size
+from meshnode.git.replica.pack_deltas import apply_delta, made_size
+from meshnode.git.replica.pack_format import SIZE_BITS_MAX, checksum_of, format_entry_header
+from meshnode.git.replica.packs import KINDS, OFS_DELTA, REF_DELTA
 from meshnode.ports import Built
 
 OBJECTS_MAX: Final = 200

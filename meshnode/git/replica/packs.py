@@ -24,6 +24,8 @@ from meshnode.base.errors import Corrupt, TooLarge
 from meshnode.base.ids import ObjectId
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.file_bytes import Sliceable
+from meshnode.git.replica.pack_deltas import apply_delta
+from meshnode.git.replica.pack_format import SIZE_BITS_MAX
 
 KINDS: Final = {1: "commit", 2: "tree", 3: "blob", 4: "tag"}
 OFS_DELTA: Final = 6
@@ -32,12 +34,6 @@ _MAGIC: Final = b"\377tOc\0\0\0\2"
 PACK_HEADER_BYTES: Final = 12
 _FANOUT: Final = 8
 _NAMES: Final = _FANOUT + 1024
-_START_BYTES: Final = 4
-"""Bytes that may say where a copy in a delta begins; three more say how long it is."""
-_COPY_DEFAULT: Final = 0x10000
-SIZE_BITS_MAX: Final = 63
-"""Most bits of a length that is written seven bits a byte: a number of a megabyte would take minutes to put
-together."""
 _READ_BYTES_MAX: Final = 128 << 10
 """Longer files are mapped, which for a short one takes longer than to read it: other processors have to be told when it ends."""
 _SORTED_BITS: Final = 17
@@ -279,62 +275,6 @@ class PackFile:
 def _number_at(data: Sliceable, place: int) -> int:
     number: int = struct.unpack(">I", data[place : place + 4])[0]
     return number
-
-
-def apply_delta(base: bytes, delta: bytes, *, bytes_max: int) -> bytes:
-    """What a delta makes of its base.
-
-    Raises:
-        TooLarge: more than `bytes_max`. Corrupt: the delta is damaged, or another base's.
-    """
-    try:
-        base_size, at = _size(delta, 0)
-        size, at = _size(delta, at)
-        if size > bytes_max:
-            raise TooLarge("object is too large to be read here", size_bytes=size, bytes_max=bytes_max)
-        data, view = bytearray(), memoryview(base)
-        while at < len(delta) and len(data) <= size:
-            code = delta[at]
-            at += 1
-            if code & 0x80:
-                start = length = 0
-                for bit in range(7):
-                    if code & 1 << bit:
-                        if bit < _START_BYTES:
-                            start |= delta[at] << 8 * bit
-                        else:
-                            length |= delta[at] << 8 * (bit - _START_BYTES)
-                        at += 1
-                data += view[start : start + (length or _COPY_DEFAULT)]
-            else:
-                data += delta[at : at + code]
-                at += code
-    except IndexError as error:
-        raise Corrupt("delta is cut short") from error
-    if (len(base), len(data)) != (base_size, size):
-        raise Corrupt("delta does not fit", size_bytes=size)
-    return bytes(data)
-
-
-def made_size(delta: bytes) -> int:
-    """How large a delta says that its result is. Raises Corrupt."""
-    try:
-        return _size(delta, _size(delta, 0)[1])[0]
-    except IndexError as error:
-        raise Corrupt("delta is cut short") from error
-
-
-def _size(delta: bytes, at: int) -> tuple[int, int]:
-    """A length at the beginning of a delta, and where the next thing begins."""
-    size = shift = 0
-    while shift < SIZE_BITS_MAX:
-        byte = delta[at]
-        at += 1
-        size |= (byte & 0x7F) << shift
-        shift += 7
-        if not byte & 0x80:
-            return size, at
-    raise Corrupt("delta has a length that is none")
 
 
 @contextmanager

@@ -13,8 +13,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from meshnode.git.replica.pack_deltas import apply_delta
 from meshnode.git.replica.pack_format import format_entry_header
-from meshnode.git.replica.packs import REF_DELTA, apply_delta
+from meshnode.git.replica.packs import REF_DELTA
 from meshnode.git.versions.deltas import make_delta
 from meshnode.git.versions.lineage import Lineage
 from meshnode.git.versions.pack_set import OBJECT_BYTES_MAX, PackSet

@@ -11,7 +11,8 @@ from isal import isal_zlib
 
 from meshnode.base.errors import Corrupt, TooLarge
 from meshnode.base.lru import LruCache
-from meshnode.git.replica.packs import KINDS, PackFile, apply_delta, open_pack
+from meshnode.git.replica.pack_deltas import apply_delta
+from meshnode.git.replica.packs import KINDS, PackFile, open_pack
 
 OBJECT_BYTES_MAX: Final = 8 << 20
 _CACHE_BYTES_MAX: Final = 32 << 20

@@ -18,6 +18,7 @@ from meshnode.base.errors import Corrupt, InvalidRequest
 from meshnode.base.ids import ObjectId
 from meshnode.git.replica.object_checks import is_plain_commit, is_plain_file, is_plain_tag, is_plain_tree, split_tree
 from meshnode.git.replica.object_ids import object_id
+from meshnode.git.replica.pack_deltas import apply_delta
 from meshnode.git.replica.pack_parser import (
     CONTENT_BYTES_MAX,
     DELTA_BYTES_MAX,
@@ -26,7 +27,6 @@ from meshnode.git.replica.pack_parser import (
     format_entry,
 )
 from meshnode.git.replica.pack_writer import write_pack
-from meshnode.git.replica.packs import apply_delta
 from tests.adapters.git.replica.conftest import Site
 from tests.contract.replica_fixtures import git
 

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from meshnode.git.replica.packs import apply_delta
+from meshnode.git.replica.pack_deltas import apply_delta
 from meshnode.git.versions.deltas import PART_MAX, make_delta
 
 TEXT = Random(1).randbytes(200_000)
