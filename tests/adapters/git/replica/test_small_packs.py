@@ -7,10 +7,11 @@ import struct
 import subprocess
 import sys
 import zlib
+from concurrent.futures import ThreadPoolExecutor
 from hashlib import sha1
 from pathlib import Path
 from random import Random
-from types import SimpleNamespace
+from threading import Thread
 
 import pytest
 
@@ -287,28 +288,35 @@ ROOMY = [
 
 @pytest.mark.parametrize(("kind", "content"), ROOMY)
 def test_content_made_to_share_an_id_is_found_out(monkeypatch: pytest.MonkeyPatch, kind: str, content: bytes) -> None:
-    def refuse(*_: object) -> str:
-        raise ValueError("SHA1 collision attack detected")
-
-    monkeypatch.setattr("meshnode.git.replica.object_ids.pygit2.hash", refuse)
-    monkeypatch.setattr("meshnode.git.replica.object_ids._STORE", SimpleNamespace(write=refuse))
+    monkeypatch.setattr("meshnode.git.replica.object_ids._hash", lambda *_: -1)  # libgit2's answer to a collision
     with pytest.raises(Corrupt, match="another object's id"):
         object_id("sha1", kind, content)
     assert SmallPack.parse(packed((kind, content)), "sha1") is None
 
 
 def test_threads_take_ids_at_once_and_get_those_of_git() -> None:
-    """In a process of its own: libgit2's lock and the interpreter's can stop each other."""
-    program = f"""
-import hashlib, sys
-from concurrent.futures import ThreadPoolExecutor
-from meshnode.git.replica.object_ids import object_id
+    wanted = [sha1(b"%b %d\0%b" % (kind.encode(), len(content), content)).hexdigest() for kind, content in ROOMY]
+    with ThreadPoolExecutor(4) as threads:
+        assert list(threads.map(lambda one: object_id("sha1", *one), ROOMY * 2_000)) == wanted * 2_000
 
-def is_right(one):
-    kind, content = one
-    return object_id("sha1", kind, content) == hashlib.sha1(b"%b %d\\0%b" % (kind.encode(), len(content), content)).hexdigest()
 
-sys.setswitchinterval(1e-6)
-assert all(ThreadPoolExecutor(4).map(is_right, {ROOMY!r} * 2_000))
-"""
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
+def test_other_threads_go_on_while_one_takes_the_id_of_a_file() -> None:
+    """No thread is made to give the interpreter up here: this one comes to look only where the other lets go of it."""
+    content, seen, interval_s = bytes(1 << 20), [], sys.getswitchinterval()
+
+    def take_ids() -> None:
+        for _ in range(1_000):
+            if seen:
+                return
+            object_id("sha1", "blob", content)
+        seen.append("the end")
+
+    sys.setswitchinterval(1_000)
+    try:
+        thread = Thread(target=take_ids)
+        thread.start()
+        seen.append("its work")
+        thread.join()
+    finally:
+        sys.setswitchinterval(interval_s)
+    assert seen == ["its work"]
