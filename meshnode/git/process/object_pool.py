@@ -33,7 +33,9 @@ from meshnode.git.process.queries import CHUNK_BYTES, PLAIN
 from meshnode.ports import NOTHING_AHEAD, Ahead, BegunLookUp, ObjectInfo, RawObject
 
 IDLE_MAX: Final = 48
-"""Idle processes a node keeps; each maps the packs it read and holds a few MB of its own."""
+"""Idle processes a node keeps; each maps the packs it read, and holds a few MB of its own beside `BASES_BYTES_MAX`."""
+BASES_BYTES_MAX: Final = 16 << 20
+"""What a process keeps of objects that deltas stand on. Git's own 96 MiB are full after some hundred edits of a long file."""
 AT_ONCE: Final = 12
 """Questions about one replica that are asked at once: a crowd would start a process each, and most would be ended again."""
 TURN_MS: Final = 200
@@ -254,6 +256,7 @@ class ObjectPool:
             git_dir=path,
             environment=PLAIN,
             deadline_ms=LIFETIME_MS,
+            config=(f"core.deltaBaseCacheLimit={BASES_BYTES_MAX}",),
             is_bulk=False,
             is_question=is_question,
         )

@@ -7,6 +7,7 @@ import contextlib
 import hashlib
 import os
 import random
+import re
 import shutil
 import signal
 from collections.abc import AsyncIterator
@@ -27,6 +28,7 @@ from meshnode.git.read.revisions import GitRevisions
 from meshnode.ports import Ahead, ObjectKind, RefsSnapshot, TreeAhead
 from tests.adapters.git.processes import children
 from tests.adapters.git.sample import build_repository, git, read_snapshot
+from tests.chaos.packs import Delta, make_file, make_pack
 
 KEY = ReplicaKey(PartitionId(1), RepositoryId("0" * 32))
 
@@ -317,6 +319,18 @@ async def test_a_crowd_of_questions_shares_a_few_processes(tmp_path: Path, monke
         asked += [disk.pool.read(KEY, [oid], bytes_max=100) for oid in absent]
         assert await asyncio.gather(*asked) == [[None]] * 40
         assert len(children()) == object_pool.AT_ONCE
+
+
+async def test_a_process_that_stays_keeps_little_of_the_deltas_that_it_has_followed(tmp_path: Path) -> None:
+    async with opened(tmp_path) as disk:
+        files = [make_file(bytes([number]) * (1 << 20)) for number in range(80)]
+        edits = [Delta(file, make_file(file.body + b"more")) for file in files]
+        git("index-pack", "--stdin", path=disk.path, stdin=make_pack([*files, *edits]))
+        for edit in edits:
+            assert (await disk.pool.read(KEY, [edit.target.oid], bytes_max=2 << 20))[0].data == edit.target.body
+        (pid,) = children()
+        held_kb = int(re.search(r"RssAnon:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[1])  # noqa: ASYNC240
+        assert held_kb < 32 << 10
 
 
 async def test_what_is_asked_ahead_is_known_when_it_is_asked_for(tmp_path: Path) -> None:
