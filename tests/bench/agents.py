@@ -17,8 +17,10 @@ from tests.bench.least_cluster import running_least_cluster
 from tests.bench.measure import Row, interleave, processor_s
 from tests.bench.push_load import PushLoad
 from tests.bench.refs import crowd
+from tests.bench.replay_load import ReplayLoad, make_stretches
 from tests.bench.run import Bench
 from tests.e2e.cluster import git
+from tests.e2e.history import real_history
 
 REST_S = 2.2 * AT_REST_MS / 1_000
 """By then a node has begun what it does when a flood of pushes is over."""
@@ -38,6 +40,7 @@ def measure(bench: Bench) -> None:
     _compare(bench, writers=32, pushes=10, references=1_000 if bench.is_quick else 100_000, rounds=2, aim="told")
     many = 1_000 if bench.is_quick else 30_000
     _compare(bench, writers=32, pushes=8, is_thin=True, is_varied=True, references=many, rounds=2, aim="told")
+    _compare_real(bench, writers=32, pushes=2 if bench.is_quick else 10, turns=bench.rounds(4))
     _compare_api(bench, writers=32, writes=12)
     _compare(bench, writers=128, pushes=4, aim="at most 0.2x, then 0.1x")
     _compare(bench, writers=32, pushes=6, repositories=32, aim="at most 0.5x, then 0.25x")
@@ -118,10 +121,7 @@ def _compare(
     rounds: int = 4,
 ) -> None:
     """Seconds a push, with all writers at work."""
-    ports = {
-        "three replicas": [bench.cluster.http_port(node) for node in bench.cluster.numbers],
-        "http-backend": [bench.baseline.port],
-    }
+    ports = _ports_of(bench)
     each = {writers: "a repository each", 1: "a branch each"}
     where = f"{each.get(repositories, f'over {repositories} repositories')}, {pushes} in a row{', to the nodes by turns' * is_roaming}"
     where += ", edits as deltas" * is_thin + ", references asked for, amends, branches made and deleted" * is_varied
@@ -178,6 +178,37 @@ def _compare(
     bench.table.add(Row(f"a small push of {writers} writers, {where}", ours, other, aim, note))
 
 
+def _compare_real(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
+    """Commits of a real project, whose files are longer than those of the other rows."""
+    slug, source, history = "agents/real", bench.work / "real.git", real_history()
+    stretches = make_stretches(history, source, slug, writers, pushes * turns)
+    pushes = len(stretches[0]) // turns
+    assert pushes, f"the history is too short for {writers} writers"
+    bench.baseline.create(slug)
+    for url in (bench.cluster.url(1, slug), bench.baseline.url(slug)):
+        git("push", "--quiet", url, "refs/start/*:refs/heads/*", cwd=source)
+    ports = _ports_of(bench)
+    loads = {way: ReplayLoad(stretches) for way in ports}
+    pids = [bench.cluster.pid(node) for node in bench.cluster.numbers]
+    spent: list[float] = []
+
+    def run(way: str, number: int) -> float:
+        _wait_for_housekeeping(bench, quiet_s=REST_S)
+        load, before = loads[way], processor_s(pids)
+        seconds = load.run(ports[way], number * pushes, (number + 1) * pushes)
+        if way != "http-backend":
+            assert not load.failures, load.failures[0]
+            spent.append((processor_s(pids) - before) / load.sent)
+        return seconds
+
+    ours, other = interleave({way: partial(run, way) for way in ports}, rounds=turns)
+    _wait_for_housekeeping(bench, quiet_s=REST_S)
+    note = "; ".join(f"{way}: {loads[way].told()}" for way in ports)
+    note += f"; {1000 * statistics.median(spent):.1f} ms of processor time on all nodes"
+    what = f"a commit of {Path(history).stem}, {writers} writers, a branch each, {pushes} in a row"
+    bench.table.add(Row(what, ours, other, "told", note))
+
+
 def _compare_least(bench: Bench, *, writers: int, pushes: int) -> None:
     """Processor time of all nodes for a push, against that of their libraries alone: how much of it better code could save."""
     cluster = bench.cluster
@@ -211,10 +242,7 @@ def _compare_least(bench: Bench, *, writers: int, pushes: int) -> None:
 
 def _compare_cold(bench: Bench, *, repositories: int, at_once: int) -> None:
     """One edit in each of more repositories than a node keeps git processes for, each time through another node."""
-    ports = {
-        "three replicas": [bench.cluster.http_port(node) for node in bench.cluster.numbers],
-        "http-backend": [bench.baseline.port],
-    }
+    ports = _ports_of(bench)
     slugs = [f"agents/cold/{number}" for number in range(repositories)]
     for slug in slugs:  # the cluster's come with their first push
         bench.baseline.create(slug)
@@ -282,6 +310,13 @@ def _compare_api(bench: Bench, *, writers: int, writes: int) -> None:
     for series in ours:
         note = f"{1000 * statistics.median(spent[series.name]):.1f} ms of processor time on all nodes"
         bench.table.add(Row(f"{series.name} by the API, {writers} writers, a branch each", series, other, "told", note))
+
+
+def _ports_of(bench: Bench) -> dict[str, list[int]]:
+    return {
+        "three replicas": [bench.cluster.http_port(node) for node in bench.cluster.numbers],
+        "http-backend": [bench.baseline.port],
+    }
 
 
 def _wait_for_housekeeping(bench: Bench, *, quiet_s: float) -> None:

@@ -96,7 +96,40 @@ class _Writer:
         return {**files, **trees, "": make_tree(trees | self.still)}
 
 
-class PushLoad:
+class TimedPushes:
+    """What became of the pushes to one server."""
+
+    def __init__(self) -> None:
+        self._seconds: list[float] = []
+        self._rates: list[float] = []
+        self.sent = 0
+        self.failures: list[Exception] = []
+
+    def _send(self, clients: Sequence[tuple[Sequence[int], Sequence[bytes]]]) -> float:
+        """As `send_all`, with `sent` pushes among the requests; seconds a push."""
+        began = time.perf_counter()
+        send_all(clients, self._note)
+        took = time.perf_counter() - began
+        self._rates.append(self.sent / took)
+        return took / self.sent
+
+    def told(self) -> str:
+        """Pushes a second, and how long one takes its writer."""
+        cuts = statistics.quantiles(self._seconds, n=100)
+        rate = statistics.median(self._rates)
+        return f"{rate:.0f} a second, p50 {1000 * cuts[49]:.0f} ms, p99 {1000 * cuts[98]:.0f} ms, {len(self.failures)} failed"
+
+    def _note(self, answer: bytes | OSError, seconds: float) -> None:
+        if isinstance(answer, bytes) and answer.startswith(b"001f# service="):
+            return
+        self._seconds.append(seconds)
+        if isinstance(answer, OSError):
+            self.failures.append(answer)
+        elif b"ok refs/heads/" not in answer:  # stock git refuses some while it tidies up by itself
+            self.failures.append(RuntimeError(f"a push was refused: {answer[:300]!r}"))
+
+
+class PushLoad(TimedPushes):
     """The writers of one server."""
 
     def __init__(
@@ -119,6 +152,7 @@ class PushLoad:
         `is_wide`: most of the repository is directories that nobody edits, as in a real project.
         `has_pictures`: each commit brings a file that does not deflate; not with `is_thin`.
         """
+        super().__init__()
         self._has_pictures = has_pictures
         self._is_wide = is_wide
         self._is_lifelike = is_lifelike
@@ -128,10 +162,6 @@ class PushLoad:
         self._slugs = slugs
         self._writers: list[_Writer] = []
         self._count = writers
-        self._seconds: list[float] = []
-        self._rates: list[float] = []
-        self.sent = 0
-        self.failures: list[Exception] = []
 
     def begin(self, ports: Sequence[int]) -> None:
         """Give empty repositories a first commit, and a branch for each writer."""
@@ -182,32 +212,13 @@ class PushLoad:
             )
             for number in range(at_once)
         ]
-        began = time.perf_counter()
-        send_all(clients, self._note)
-        took = time.perf_counter() - began
         for writer in self._writers:
             writer.requests.clear()
-        self._rates.append(self.sent / took)
-        return took / self.sent
+        return self._send(clients)
 
     def tips(self) -> list[tuple[str, str, str]]:
         """Repository, branch and last prepared commit of each writer."""
         return [(writer.path, writer.branch, writer.tip) for writer in self._writers]
-
-    def told(self) -> str:
-        """Pushes a second, and how long one takes its writer."""
-        cuts = statistics.quantiles(self._seconds, n=100)
-        rate = statistics.median(self._rates)
-        return f"{rate:.0f} a second, p50 {1000 * cuts[49]:.0f} ms, p99 {1000 * cuts[98]:.0f} ms, {len(self.failures)} failed"
-
-    def _note(self, answer: bytes | OSError, seconds: float) -> None:
-        if isinstance(answer, bytes) and answer.startswith(b"001f# service="):
-            return
-        self._seconds.append(seconds)
-        if isinstance(answer, OSError):
-            self.failures.append(answer)
-        elif b"ok refs/heads/" not in answer:  # stock git refuses some while it tidies up by itself
-            self.failures.append(RuntimeError(f"a push was refused: {answer[:300]!r}"))
 
 
 def _still_directories(count: int) -> tuple[dict[str, GitObject], list[GitObject]]:
@@ -223,10 +234,14 @@ def _still_directories(count: int) -> tuple[dict[str, GitObject], list[GitObject
 def _request(
     slug: str, branch: str, old: str, new: str, objects: Sequence[GitObject | Delta], *, shallow: str = ""
 ) -> bytes:
+    return push_request(slug, branch, old, new, b"" if new == ZERO else make_pack(objects), shallow=shallow)
+
+
+def push_request(slug: str, branch: str, old: str, new: str, pack: bytes, *, shallow: str = "") -> bytes:
+    """The whole request of a push that changes one reference."""
     body = pkt(f"shallow {shallow}") if shallow else b""
     body += pkt(f"{old} {new} {branch}\0 report-status object-format=sha1") + b"0000"
-    body += b"" if new == ZERO else make_pack(objects)
-    return post(f"/{slug}.git/git-receive-pack", TYPE, body)
+    return post(f"/{slug}.git/git-receive-pack", TYPE, body + pack)
 
 
 def make_text(chance: Random, size_bytes: int = FILE_BYTES) -> GitObject:

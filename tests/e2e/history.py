@@ -10,6 +10,7 @@ Dates count up from a fixed day and content comes from a seeded generator, so tw
 
 from __future__ import annotations
 
+import os
 import random
 import subprocess
 from collections.abc import Iterator
@@ -142,3 +143,8 @@ def _path(number: int) -> str:
 
 def _data(text: str) -> str:
     return f"data {len(text.encode())}\n{text}"
+
+
+def real_history() -> str:
+    """What to clone for a history that people made: the first year of `requests`, unless TEST_HISTORY names another."""
+    return os.environ.get("TEST_HISTORY") or str(Path(__file__).resolve().parents[1] / "data/requests.bundle")

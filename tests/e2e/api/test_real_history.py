@@ -26,9 +26,9 @@ from tests.e2e.api.caller import Api
 from tests.e2e.api.commits import check_as_git_shows, rev_list
 from tests.e2e.api.stock import raw_git
 from tests.e2e.cluster import Cluster, git
+from tests.e2e.history import real_history
 
 NAME = "api/real"
-BUNDLE = Path(__file__).resolve().parents[2] / "data/requests.bundle"
 Selection = commit_pb2.CommitSelection
 Preview = operation_pb2.PreviewMergeResponse
 
@@ -37,8 +37,7 @@ Preview = operation_pb2.PreviewMergeResponse
 def real(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A mirror of the bundle, pushed to `NAME`; HEAD is on its longest branch."""
     path = tmp_path_factory.mktemp("api") / "real.git"
-    bundle = os.environ.get("TEST_HISTORY") or str(BUNDLE)
-    git("clone", "--quiet", "--mirror", bundle, str(path), timeout_s=300)
+    git("clone", "--quiet", "--mirror", real_history(), str(path), timeout_s=300)
     branches = git("for-each-ref", "--format=%(refname:short)", "refs/heads/", cwd=path).stdout.split()
     longest = max(branches, key=lambda name: int(git("rev-list", "--count", name, cwd=path).stdout))
     git("symbolic-ref", "HEAD", f"refs/heads/{longest}", cwd=path)
