@@ -17,12 +17,15 @@ work: what is slow never keeps the packs from staying few.
 Between packs git looks for deltas anew for each clone. So when a flood of pushes is over, what it left beside the largest pack goes into
 that one, unless it is a small part.
 
+Small pushes are stored whole, so a few packs with few objects may be megabytes of one long file. At rest they are combined for their
+bytes, by the same progression.
+
 Source: the geometric repack of git-repack(1).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
 from meshnode.base.quick_dataclass import dataclass
@@ -43,6 +46,12 @@ AT_REST_OBJECTS: Final = 10_000
 AT_REST_FACTOR: Final = 16
 """The largest pack of a replica at rest is written again for a sixteenth more, not for less."""
 AT_REST_BYTES_MAX: Final = 1 << 30
+LONG_BYTES: Final = 1_500
+"""A pack of long objects has so many for each. Commits to real sources bring 2 to 10 KB, deflated; files of 2 KB a third of it."""
+HEAVY_BYTES: Final = 4 << 20
+"""What some dozen edits of a lock file leave, and each clone has to search for deltas."""
+PUSHED_BYTES_MAX: Final = 64 << 20
+"""No larger pack is made of small pushes without a search."""
 URGENT_FACTOR: Final = 2
 """With this many times the packs from which on some are combined, a replica waits for no other one's turn."""
 
@@ -60,10 +69,15 @@ class PackFacts:
     is_after_graph: bool = False
     """Whether it came after the commit graph was written last."""
 
+    @property
+    def has_long_objects(self) -> bool:
+        """Whether it looks like whole versions of real sources; deltas take far less."""
+        return self.size_bytes >= LONG_BYTES * self.objects
+
 
 def plan_combination(packs: Sequence[PackFacts], packs_min: int) -> tuple[PackFacts, ...]:
     """The packs to make one of, smallest first; none where there are fewer than `packs_min` or nothing is gained."""
-    loose = sorted((pack for pack in packs if not pack.is_kept), key=lambda pack: (pack.objects, pack.name))
+    loose = [pack for pack in packs if not pack.is_kept]
     if len(loose) < max(packs_min, 2):
         return ()
     due = _out_of_progression(loose)
@@ -74,26 +88,33 @@ def plan_combination(packs: Sequence[PackFacts], packs_min: int) -> tuple[PackFa
     return small if small and len(loose) - len(small) + 1 <= packs_min // WAITING_PART else due
 
 
-def _out_of_progression(ascending: Sequence[PackFacts]) -> tuple[PackFacts, ...]:
-    """The smallest packs, up to the last one that is not large against those before it."""
-    total = sum(pack.objects for pack in ascending)
-    split = len(ascending)
-    while split > 0 and ascending[split - 1].objects >= FACTOR * (total - ascending[split - 1].objects):
-        total -= ascending[split - 1].objects
-        split -= 1
-    return tuple(ascending[:split]) if split > 1 else ()
+def _out_of_progression(
+    packs: Sequence[PackFacts], weigh: Callable[[PackFacts], int] = lambda pack: pack.objects
+) -> tuple[PackFacts, ...]:
+    """The smallest packs, in order, up to the last one that is not large against those before it."""
+    due = sorted(packs, key=lambda pack: (weigh(pack), pack.name))
+    total = sum(map(weigh, due))
+    while due and weigh(due[-1]) >= FACTOR * (total - weigh(due[-1])):
+        total -= weigh(due.pop())
+    return tuple(due)
 
 
 def plan_at_rest(packs: Sequence[PackFacts]) -> tuple[PackFacts, ...]:
-    """All packs, where clones gain from having one that is not too much work; else none."""
+    """All packs, where clones gain from having one that is not too much work; else as `plan_heavy`."""
     loose = tuple(pack for pack in packs if not pack.is_kept)
     largest = max((pack.objects for pack in loose), default=0)
     others = sum(pack.objects for pack in loose) - largest
-    return (
-        loose
-        if others >= max(AT_REST_OBJECTS, largest // AT_REST_FACTOR) and size_of(loose) <= AT_REST_BYTES_MAX
-        else ()
-    )
+    if others >= max(AT_REST_OBJECTS, largest // AT_REST_FACTOR) and size_of(loose) <= AT_REST_BYTES_MAX:
+        return loose
+    return plan_heavy(loose)
+
+
+def plan_heavy(packs: Sequence[PackFacts]) -> tuple[PackFacts, ...]:
+    """The packs that are worth making one of for their bytes, however few they are."""
+    long = [pack for pack in packs if pack.has_long_objects and not pack.is_kept]
+    pushed = [pack for pack in long if pack.size_bytes <= PUSHED_BYTES_MAX]
+    due = _out_of_progression(pushed, lambda pack: pack.size_bytes)
+    return due if size_of(due[:-1]) >= HEAVY_BYTES and size_of(due) <= AT_REST_BYTES_MAX else ()
 
 
 def may_run_beside(chosen: Sequence[PackFacts], running: Collection[int]) -> bool:

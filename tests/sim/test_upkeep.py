@@ -13,7 +13,7 @@ from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import CatalogCall
 from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
-from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_OBJECTS, PackFacts, size_of
+from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_OBJECTS, HEAVY_BYTES, PackFacts, size_of
 from meshnode.engine.ground.activity import BUSY_WRITES
 from meshnode.engine.replica.upkeeper import ASKED_WAIT_MS, AT_REST_BUSY_MS, AT_REST_MS, BUSY_FACTOR, TURN_MS
 from meshnode.git.memory.store import MemoryReplicaStore
@@ -30,6 +30,7 @@ class Packs:
     def __init__(self, clock: VirtualClock, count: int) -> None:
         self.clock = clock
         self.made = self.looks = 0
+        self.object_bytes = 1 << 10
         self.there: dict[str, PackFacts] = {}
         for _ in range(count):
             self.add(1)
@@ -46,10 +47,10 @@ class Packs:
         return len(self.there)
 
     def add(self, size: int) -> None:
-        """A pack of so many objects, a KiB each."""
+        """A pack of so many objects."""
         self.made += 1
         name = f"pack-{self.made:06d}"
-        self.there[name] = PackFacts(name, size, size_bytes=size << 10, is_after_graph=True)
+        self.there[name] = PackFacts(name, size, size_bytes=size * self.object_bytes, is_after_graph=True)
 
     async def packs(self, key: ReplicaKey) -> list[PackFacts]:
         assert key
@@ -367,6 +368,23 @@ def test_what_a_flood_of_pushes_left_becomes_one_pack_when_it_is_over(size: int,
         await cluster.clock.sleep(5 * AT_REST_MS)
         assert [one.count == 1 for one in packs.values()] == [is_one] * 3
         assert not cluster.engine("n1").upkeeper.site.supervisor.count("upkeep-at-rest")
+
+    play(story, count=0)
+
+
+def test_a_few_heavy_packs_are_combined_after_the_next_look_unless_more_keep_coming() -> None:
+    """Below `packs_min` and with few objects they stayed for ever."""
+
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper = cluster.engine("n1").upkeeper
+        for one in packs.values():
+            one.object_bytes = HEAVY_BYTES // 8
+        await cluster.clock.sleep(upkeeper.settings.interval_ms - 5_000)
+        await push(cluster, packs, each_ms=1_000, for_ms=15_000, size=4)
+        assert [one.count for one in packs.values()] == [15] * 3
+        await cluster.clock.sleep(30_000)
+        assert [(one.count, one.combined) for one in packs.values()] == [(1, 1)] * 3
+        assert not upkeeper.site.supervisor.count("upkeep-at-rest")
 
     play(story, count=0)
 

@@ -3,7 +3,7 @@
     a pack comes in --counted--> `upkeep.packs_min` there: look --> something to combine? --> the repository's turn --> combine
     a node that is busy with writes lets twice as many come, and looks when the burst is over
     the first pack since the start, or one with everything there is: look, as nobody knows what is there
-    packs were combined, and then none came for a moment (on a busy node, a minute): look whether one is to be made of all
+    packs were combined or are heavy, and then none came for a moment (on a busy node, a minute): look whether one is to be made of them
     every `upkeep.interval_ms`: look at replicas that were written to since the last look, or where it led to nothing
     after a start, and once a day: look at all of them; what came before this node started was not counted
     each look ends with the references: where many have a file each, they are packed
@@ -36,6 +36,7 @@ from meshnode.core.upkeep import (
     may_run_beside,
     plan_at_rest,
     plan_combination,
+    plan_heavy,
     size_of,
 )
 from meshnode.engine.ground.activity import NodeActivity
@@ -269,6 +270,8 @@ class Upkeeper:
         taken = {pack.name for chosen in running for pack in chosen}
         free = [pack for pack in packs if pack.name not in taken]
         chosen = (plan_at_rest(free) if is_at_rest else ()) or plan_combination(free, packs_min)
+        if not chosen and may_hurry and plan_heavy(free):
+            self._await_rest(key)
         if not chosen or not may_run_beside(chosen, [size_of(one) for one in running]):
             return UpkeepReport(packs_before=len(packs), packs_after=len(packs))
         self._busy.setdefault(key, []).append(chosen)

@@ -19,8 +19,6 @@ log = logging.getLogger("meshnode.git")
 MODULE: Final = "meshnode.git.versions.main"
 BYTES_MIN: Final = 4 << 20
 """With less in packs of long objects, git is done before the process has saved what it costs."""
-LONG_BYTES: Final = 1_500
-"""Such a pack has so many for each object. Commits to real sources bring 2 to 10 KB, deflated; files of 2 KB a third of it."""
 BYTES_MAX: Final = 1 << 30
 OBJECTS_MAX: Final = 200_000
 MEMORY_BYTES_MAX: Final = 512 << 20
@@ -32,7 +30,7 @@ _MEMORY: Final = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOL
 
 def is_worth_preparing(packs: Sequence[PackFacts]) -> bool:
     """Whether these packs have enough long objects for it, and are not too much."""
-    long = [pack for pack in packs if pack.size_bytes >= LONG_BYTES * pack.objects]
+    long = [pack for pack in packs if pack.has_long_objects]
     is_within = size_of(packs) <= BYTES_MAX and sum(pack.objects for pack in packs) <= OBJECTS_MAX
     return is_within and size_of(long) >= BYTES_MIN
 

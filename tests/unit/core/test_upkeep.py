@@ -14,6 +14,8 @@ from meshnode.core.upkeep import (
     may_run_beside,
     plan_at_rest,
     plan_combination,
+    plan_heavy,
+    size_of,
 )
 
 
@@ -38,6 +40,34 @@ def test_at_rest_all_become_one_where_much_lies_beside_the_largest_and_that_is_n
     assert plan_at_rest([]) == ()
     assert plan_at_rest([*packs(50_000), PackFacts("kept", 50_000, is_kept=True)]) == ()
     assert plan_at_rest([*packs(50_000), PackFacts("large", 50_000, size_bytes=AT_REST_BYTES_MAX + 1)]) == ()
+
+
+def heavy(*sizes_kb: int) -> list[int]:
+    given = [PackFacts(f"pack-{number:03d}", 5, size_bytes=size << 10) for number, size in enumerate(sizes_kb)]
+    return [pack.size_bytes >> 10 for pack in plan_at_rest(given)]
+
+
+def test_at_rest_packs_of_few_objects_are_combined_for_their_bytes() -> None:
+    assert heavy(*[256] * 17) == [256] * 17
+    assert heavy(*[256] * 16) == []
+    assert heavy(50_000, *[2_000] * 4) == [2_000] * 4
+    assert heavy(50_000, *[2_000] * 20) == [*[2_000] * 20, 50_000]
+    assert heavy(70_000, 70_000, *[2_000] * 20) == [2_000] * 20
+    assert heavy(45_000, 15_000, 5_000) == []
+    assert heavy(*[60_000] * 20) == []
+    assert plan_heavy([PackFacts(name, 5, is_kept=True, size_bytes=8 << 20) for name in "abc"]) == ()
+    assert plan_heavy([PackFacts(name, 20_000, size_bytes=8 << 20) for name in "abc"]) == (), "deltas already"
+
+
+def test_what_does_not_shrink_is_not_written_again_for_each_push() -> None:
+    there, written = [], 0
+    for number in range(1_000):
+        there.append(PackFacts(f"pack-{number}", 3, size_bytes=1 << 20))
+        while chosen := plan_heavy(there):
+            written += size_of(chosen)
+            made = PackFacts(f"{chosen[-1].name}+", 3, size_bytes=size_of(chosen))
+            there = [*(pack for pack in there if pack not in chosen), made]
+    assert size_of(there) < written < 5 * size_of(there)
 
 
 def test_small_packs_go_into_one_and_large_ones_stay() -> None:
