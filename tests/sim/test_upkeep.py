@@ -372,6 +372,26 @@ def test_what_a_flood_of_pushes_left_becomes_one_pack_when_it_is_over(size: int,
     play(story, count=0)
 
 
+@pytest.mark.parametrize("took_ms", [20_000, 10 * TURN_MS])
+def test_every_replica_gets_its_one_pack_however_long_the_others_have_the_turn(took_ms: int) -> None:
+    """All come to rest at the same moment. Those that did not get the turn within some seconds gave up for good."""
+
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        for one in packs.values():
+            one.took_ms = 100
+            one.add(10 * AT_REST_OBJECTS)
+        await push(cluster, packs, each_ms=AT_REST_MS // 2, for_ms=50 * AT_REST_MS, size=AT_REST_OBJECTS // 50)
+        for one in packs.values():
+            one.took_ms = took_ms
+        for _ in range(3 * (took_ms + TURN_MS) // 1_000):
+            await cluster.clock.sleep(1_000)
+            assert sum(one.running for one in packs.values()) <= 1
+        assert [one.count for one in packs.values()] == [1, 1, 1]
+        assert not any(cluster.engine(node).upkeeper.site.supervisor.count("upkeep-at-rest") for node in packs)
+
+    play(story, count=0)
+
+
 def test_a_few_heavy_packs_are_combined_after_the_next_look_unless_more_keep_coming() -> None:
     """Below `packs_min` and with few objects they stayed for ever."""
 

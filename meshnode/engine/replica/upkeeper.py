@@ -223,6 +223,9 @@ class Upkeeper:
                 if self.activity.is_damaged(key):
                     return
                 log.debug("upkeep_waits", extra={"repository": key.repository, "error": str(error)})
+                if is_at_rest and error.message == TURN_TAKEN and pause_ms == TURN_RETRY_MS[-1]:
+                    self._await_rest(key)  # the replicas come to rest together, and no later look makes up for this one
+                    return
             except RepositoryNotFound:
                 self._postponed.discard(key)
                 return
