@@ -14,7 +14,8 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from struct import Struct
 from typing import Final
-from zlib import crc32
+
+from isal.isal_zlib import crc32
 
 from meshnode.base.ids import parse_partition_id, parse_repository_id
 from meshnode.base.structs import struct

@@ -20,6 +20,8 @@ from functools import partial
 from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
+from isal import isal_zlib
+
 from meshnode.base.errors import Corrupt, TooLarge
 from meshnode.base.ids import ObjectId
 from meshnode.git.disk.durable import Place
@@ -154,7 +156,7 @@ class PackFile:
             return {}
         starts, checksums, names = zip(*sorted(zip(told[count:], told, self.names(), strict=False)), strict=True)
         entries = list(map(pack.__getitem__, map(slice, starts, (*starts[1:], len(pack) - length))))
-        if tuple(map(zlib.crc32, entries)) != checksums:
+        if tuple(map(isal_zlib.crc32, entries)) != checksums:
             raise Corrupt("pack has a damaged entry")
         if max(bytes(map(pack.__getitem__, starts)).translate(_IS_DELTA)):
             return None
