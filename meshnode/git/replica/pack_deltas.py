@@ -12,6 +12,8 @@ from meshnode.base.errors import Corrupt, TooLarge
 from meshnode.git.replica.pack_format import SIZE_BITS_MAX
 
 _COPY_DEFAULT: Final = 0x10000
+_DELTA_BYTES_MIN: Final = 4
+"""Git takes no shorter one."""
 
 
 def apply_delta(base: bytes, delta: bytes, *, bytes_max: int) -> bytes:
@@ -64,7 +66,7 @@ def apply_delta(base: bytes, delta: bytes, *, bytes_max: int) -> bytes:
             room -= length
     except IndexError as error:
         raise Corrupt("delta is cut short") from error
-    if room or made.tell() != size or len(base) != base_size:
+    if room or made.tell() != size or len(base) != base_size or end < _DELTA_BYTES_MIN:
         raise Corrupt("delta does not fit", size_bytes=size)
     return made.getvalue()
 

@@ -50,10 +50,11 @@ def test_a_copy_may_have_any_of_its_seven_bytes():
         pytest.param(copy(6, 4) + b"\1x", False, id="too much"),
         pytest.param(copy(6, 3), False, id="too little"),
         pytest.param(b"\3abc\x91\1", False, id="half an instruction"),
+        pytest.param(b"", False, id="no instruction, for an empty file"),
     ],
 )
 def test_what_git_refuses_is_refused(tmp_path, steps, is_sound):
-    base, delta = b"0123456789", size(10) + size(4) + steps
+    base, delta = b"0123456789", size(10) + size(4 if steps else 0) + steps
     named = format_entry_header(REF_DELTA, len(delta)) + bytes.fromhex(object_id("sha1", "blob", base))
     pack = format_header(2) + format_entry_header(3, len(base)) + compress(base) + named + compress(delta)
     (tmp_path / "x.pack").write_bytes(pack + sha1(pack).digest())
