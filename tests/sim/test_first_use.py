@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from meshnode.base.errors import Corrupt, MeshError
+from meshnode.base.errors import Corrupt, MeshError, ReplicaBehind
 from meshnode.base.ids import NodeId, PartitionId, RepositoryName
 from meshnode.core.keys import online_key, partition_key, record_key
 from meshnode.core.nodes import decode_online
@@ -21,9 +21,10 @@ from meshnode.engine.replica.first_look import FirstLook
 from meshnode.engine.replica.recovery import Recovery
 from meshnode.engine.replica.run_notes import INTERVAL_MS
 from meshnode.engine.replica.sweep import Sweeper
-from meshnode.ports import Compare, Consistency, ConsistencyLevel, Put
+from meshnode.ports import OBJECTS_MISSING, Compare, Consistency, ConsistencyLevel, Put, RefChange
 from tests.sim.held_calls import held
-from tests.sim.memory_cluster import MemoryCluster
+from tests.sim.memory_cluster import MAIN, MemoryCluster
+from tests.sim.pushes import in_pieces, push, push_bytes, request
 from tests.sim.test_catalog_age import Backup
 from tests.sim.test_cluster import A, B, play
 
@@ -168,25 +169,60 @@ def test_what_a_crash_may_have_interrupted_is_looked_at_before_anything_is_serve
     play(story)
 
 
-@pytest.mark.parametrize("harm", ["unreadable", "other references", "gone", "older"])
+HARMS = ("unreadable", "other references", "gone", "older")
+
+
+async def harm_while_down(cluster: MemoryCluster, harm: str):
+    """Have n3 come back with a replica that rests and is damaged; that replica."""
+    await rest(cluster)
+    assert "ok refs" in await push(cluster, "n1", RESTING[7], [(MAIN, "", A)])
+    await cluster.wait_until_consistent(RESTING[7])
+    await cluster.clock.sleep(LONG_MS)
+    await cluster.crash("n3")
+    replica = replica_of(cluster, "n3", RESTING[7])
+    if harm == "unreadable":
+        replica.is_unreadable = True
+    elif harm == "other references":
+        replica.refs.clear()
+    elif harm == "gone":
+        del cluster.nodes[NodeId("n3")].disk.replicas[replica.state.key]
+    else:
+        replica.state = replace(replica.state, generation=1, round_id=replica.history[0].round_id)
+        del replica.history[1:]
+        replica.objects.clear()
+    await cluster.restart("n3")
+    return replica
+
+
+@pytest.mark.parametrize("harm", HARMS)
+@pytest.mark.parametrize("padding", [None, 0, 2 << 20], ids=["by the API", "a small push", "a long push"])
+def test_a_write_is_not_judged_by_a_replica_that_nobody_has_looked_at(harm: str, padding: int | None) -> None:
+    """It names a commit that the others have."""
+
+    async def write(engine) -> None:
+        if padding is None:
+            change = RefChange(name="refs/heads/topic", expected="", new=A)
+            await engine.writes.update_refs(RESTING[7], [change], request_key="", actor="t")
+            return
+        body = push_bytes([("refs/heads/topic", "", A)], pack=b"PACK" + bytes(8) + b"b" * 40 + b" " + b"." * padding)
+        reply = await engine.transport.receive_pack(request(RESTING[7]), in_pieces(body))
+        async for report in reply.body:
+            assert OBJECTS_MISSING.encode() not in report
+
+    async def story(cluster: MemoryCluster) -> None:
+        await harm_while_down(cluster, harm)
+        with pytest.raises(ReplicaBehind):
+            await write(cluster.engine("n3"))
+        await write(cluster.engine("n1"))
+        assert (await cluster.wait_until_consistent(RESTING[7])).generation == 3
+
+    play(story)
+
+
+@pytest.mark.parametrize("harm", HARMS)
 def test_a_damaged_replica_is_found_by_its_first_vote(harm: str) -> None:
     async def story(cluster: MemoryCluster) -> None:
-        await rest(cluster)
-        await cluster.set_ref("n1", RESTING[7], A)
-        await cluster.wait_until_consistent(RESTING[7])
-        await cluster.clock.sleep(LONG_MS)
-        await cluster.crash("n3")
-        replica = replica_of(cluster, "n3", RESTING[7])
-        if harm == "unreadable":
-            replica.is_unreadable = True
-        elif harm == "other references":
-            replica.refs.clear()
-        elif harm == "gone":
-            del cluster.nodes[NodeId("n3")].disk.replicas[replica.state.key]
-        else:
-            replica.state = replace(replica.state, generation=1, round_id=replica.history[0].round_id)
-            del replica.history[1:]
-        await cluster.restart("n3")
+        replica = await harm_while_down(cluster, harm)
         assert not (await cluster.record(RESTING[7])).inconsistent, "nobody has looked at it yet"
         await cluster.crash("n2")
         with pytest.raises(MeshError):

@@ -45,7 +45,7 @@ async def check_files(replicas: Replicas, key: ReplicaKey, refusal: MeshError | 
 
 class own_faults_first:  # noqa: N801 - used as a function is, for each push
     """Let a refusal of what is inside stand only where the replica's files are all there, and have the replica looked at where
-    they cannot be read; where there is no room, let others lead for a while. Raises Corrupt.
+    they cannot be read; where there is no room, let others lead for a while. Nothing inside comes before the first look. Raises Corrupt.
     """
 
     def __init__(self, replicas: Replicas, key: ReplicaKey) -> None:
@@ -53,7 +53,7 @@ class own_faults_first:  # noqa: N801 - used as a function is, for each push
         self._key = key
 
     async def __aenter__(self) -> None:
-        return
+        await self._replicas.ready(self._key)
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         if isinstance(error, Corrupt):

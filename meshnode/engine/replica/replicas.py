@@ -317,11 +317,13 @@ class Replicas:
             if record is not None:
                 await self.settle(key, record)
 
-    async def catch_up_with(self, record: Record) -> None:
-        """`catch_up` to the generation of a record that is at hand."""
+    async def catch_up_with(self, record: Record) -> ReplicaState | None:
+        """`catch_up` to the generation of a record that is at hand; the replica's state then."""
+        await self.ready(record.key)
         state = await self.load(record.key)
         if state is not None and state.prepared and state.generation < record.generation:
-            await self.settle(record.key, record)
+            return await self.settle(record.key, record)
+        return state
 
     async def apply_published(self, key: ReplicaKey, published: Sequence[Round]) -> bool:
         """Apply what the journal holds of a consistent peer's history; whether that was anything."""

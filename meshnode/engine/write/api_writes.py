@@ -287,7 +287,7 @@ class ApiWrites:
         """Change references together with others. Raises NeedsGit, and then nothing was done."""
         await self.writer.check_may_coordinate(record)
         packs, key = self.writer.replicas.disk.packs, record.key
-        await self.writer.replicas.catch_up_with(record)
+        await self.writer.catch_up(record)
         tips, commits = new_tips(RefEdit(change.name, None, RefValue(change.new) or None) for change in changes)
         names = [change.name for change in changes]
         small = await packs.read_small(key, self.writer.new_round_id(), b"", tips, commits=commits, names=names)

@@ -279,7 +279,7 @@ class Delivery:
     async def _catch_up(self) -> None:
         """What comes may lean on what the last write brought, and that is applied a moment after its answer."""
         if self._record is not None:
-            await self._writer.replicas.catch_up_with(self._record)
+            await self._writer.catch_up(self._record)
 
     async def _read_first(self, data: bytes, edits: Sequence[RefEdit]) -> WholePack | None:
         """The small pack of a new repository, checked, as it travels with its round; None where git must check it. Raises PackRefused."""

@@ -45,7 +45,7 @@ from meshnode.engine.write.rounds import NameChange, RoundDriver
 from meshnode.engine.write.shipping import Shipment
 from meshnode.engine.write.stalls import unless_stalled
 from meshnode.engine.write.write_turns import WriteTurns
-from meshnode.ports import Compare, Peers, Put, RefsSnapshot, StageOpen, WriteResult
+from meshnode.ports import Compare, Peers, Put, RefsSnapshot, ReplicaState, StageOpen, WriteResult
 
 log = logging.getLogger("meshnode.engine")
 
@@ -113,6 +113,12 @@ class Writer:
             ReadOnly: too few consistent replicas for anyone to write.
         """
         self._check_leading(record, self.membership.partition(record.partition))
+
+    async def catch_up(self, record: Record) -> None:
+        """Have what a write may lean on, before its objects are checked: else it is blamed for what is missing here. Raises ReplicaBehind."""
+        state = await self.replicas.catch_up_with(record)
+        if state is None or state.generation < record.generation:
+            raise self._behind(state, record)
 
     def is_dispensable(self, key: ReplicaKey, record: Record | None, partition: PartitionId | None = None) -> bool:
         """Whether this node's disk is stalled, and others can write the repository without it; or create it, where it has no record."""
@@ -291,12 +297,16 @@ class Writer:
         if may_be_past and state is not None and state.generation > record.generation:
             return
         if state is None or (state.generation, state.round_id) != (record.generation, record.round_id):
-            self.replicas.report_behind(key, "behind at the start of a write")
-            raise ReplicaBehind(
-                "this node's replica is not at the record's generation",
-                generation=0 if state is None else state.generation,
-                wanted=record.generation,
-            )
+            raise self._behind(state, record)
+
+    def _behind(self, state: ReplicaState | None, record: Record) -> ReplicaBehind:
+        """Have the repairer told; the error."""
+        self.replicas.report_behind(record.key, "behind at the start of a write")
+        return ReplicaBehind(
+            "this node's replica is not at the record's generation",
+            generation=0 if state is None else state.generation,
+            wanted=record.generation,
+        )
 
     def make_round(
         self,
