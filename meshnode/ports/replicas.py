@@ -298,6 +298,10 @@ class ReplicaReader(Protocol):
         """Indexes of the replica's own packs that lack their checksum, in words. Reads 28 bytes an object."""
         ...
 
+    async def has_lost_commits(self, key: ReplicaKey) -> bool:
+        """Whether one of the newest commits that references lead to is not there; False of what is deleted. Takes a git process."""
+        ...
+
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         """What is gone of a replica's files, in words; nothing where there is no replica. Raises Corrupt: as `inspect`."""
         ...

@@ -202,6 +202,9 @@ class _Reader:
     async def damaged_indexes(self, key: ReplicaKey) -> Sequence[str]:
         return await self._inner.damaged_indexes(key)
 
+    async def has_lost_commits(self, key: ReplicaKey) -> bool:
+        return await self._inner.has_lost_commits(key)
+
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         await self._process.gate()
         return await self._inner.absent_files(key)

@@ -1,6 +1,6 @@
 """Remembers what was found of replicas' files, so that asking for what is nowhere stays cheap (`own_faults.py`).
 
-Git reads an index unchecked, and takes what a damaged one hides for absent. Damage shows when a file is read from the disk anew: mostly
+Git reads an index unchecked, and takes what a damaged one hides for absent, as it does a pack that is gone. Damage shows when a file is read from the disk anew: mostly
 in a replica that nobody has asked for long, of which nothing is remembered.
 """
 
@@ -16,12 +16,13 @@ from meshnode.engine.ground.activity import Copy, NodeActivity
 from meshnode.ports import Clock, ReplicaReader
 
 SOUND_MS: Final = 600_000
-"""How long indexes count as sound."""
+"""How long a replica counts as sound."""
 DAMAGED_MS: Final = 10_000
-"""How long they count as damaged: somebody may put a file back."""
+"""How long it counts as damaged: somebody may put a file back."""
 HARMLESS_MS: Final = 3_600_000
 """How long a doubt counts as settled. Not for ever: a fork's goes on to its parent, whose scrub may come to no end."""
 REPLICAS_MAX: Final = 5_000
+LOST_COMMITS: Final = "commits that references lead to are missing"
 
 
 class FileFindings:
@@ -32,19 +33,21 @@ class FileFindings:
         self._activity = activity
         self._clock = clock
         self._looks = KeyedLocks()
-        self._indexes: LruCache[ReplicaKey, tuple[Copy, int, Sequence[str]]] = LruCache(REPLICAS_MAX)
+        self._found: LruCache[ReplicaKey, tuple[Copy, int, Sequence[str]]] = LruCache(REPLICAS_MAX)
         self._harmless: LruCache[tuple[ReplicaKey, str], int] = LruCache(REPLICAS_MAX)
 
-    async def damaged_indexes(self, key: ReplicaKey, *, is_fresh: bool = False) -> Sequence[str]:
-        """As `ReplicaReader.damaged_indexes`; by the last look, unless it `is_fresh`. Raises Corrupt."""
+    async def damage(self, key: ReplicaKey, *, is_fresh: bool = False) -> Sequence[str]:
+        """What names of files do not show, in words: damaged indexes, lost commits; by the last look, unless it `is_fresh`. Raises Corrupt."""
         async with self._looks.hold((key, is_fresh)):
-            if not is_fresh and (known := self._indexes.get(key)) is not None:
+            if not is_fresh and (known := self._found.get(key)) is not None:
                 copy, until_ms, damaged = known
                 if not copy.is_gone and self._clock.monotonic_ms() < until_ms:
                     return damaged
             copy = self._activity.copy_of(key)
             damaged = await self._reader.damaged_indexes(key)
-            self._indexes.put(key, (copy, self._clock.monotonic_ms() + (DAMAGED_MS if damaged else SOUND_MS), damaged))
+            if not damaged and await self._reader.has_lost_commits(key):
+                damaged = [LOST_COMMITS]
+            self._found.put(key, (copy, self._clock.monotonic_ms() + (DAMAGED_MS if damaged else SOUND_MS), damaged))
             return damaged
 
     def note_harmless(self, key: ReplicaKey, reason: str) -> None:

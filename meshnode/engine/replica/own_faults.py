@@ -1,7 +1,7 @@
 """Tells a request for what is nowhere from one for what only this node's replica has lost.
 
-    not found, or not whole --> are all files there, all indexes sound? yes: so it is, whoever is asked
-                                                                        no:  Corrupt; others have it, and this one is looked at
+    not found, or not whole --> are all files and the newest commits there, all indexes sound?
+                                yes: so it is, whoever is asked        no: Corrupt; others have it, and this one is looked at
 
 A replica that lacks a file of a pack finds neither what a request names nor what a push builds on, and git then speaks of it as
 of the request's own fault.
@@ -11,27 +11,27 @@ from __future__ import annotations
 
 from typing import Final
 
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, NotFound, is_disk_full
+from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, NotFound, ReplicaBehind, is_disk_full
 from meshnode.base.ids import parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.replica.replicas import Replicas
-from meshnode.ports import GIT_REFUSED_PACK, OBJECTS_MISSING
+from meshnode.ports import GIT_REFUSED_PACK, OBJECTS_MISSING, Trouble
 
 _NAMED_MAX: Final = 5
 """Files that the error names."""
 
 
 async def check_files(replicas: Replicas, key: ReplicaKey, refusal: MeshError | None = None) -> None:
-    """Raises Corrupt where a file is gone or an index damaged, also of a replica that this one shares objects with; it is looked at then.
+    """Raises Corrupt where a file or a commit is gone or an index damaged, also of a replica that this one shares objects with; it is looked at then.
 
     Where a write's `refusal` may be for want of an object, no earlier finding counts. Else a deleted parent's faults, which stay for
-    ever, count unless the fork was lately found whole.
+    ever, count unless the fork was lately found whole. Raises ReplicaBehind where the replica was taken out of use meanwhile.
     """
     misses_objects = refusal is not None and refusal.message.startswith((OBJECTS_MISSING, GIT_REFUSED_PACK))
     place: ReplicaKey | None = key
     while place is not None:
         absent = await replicas.disk.reader.absent_files(place)
-        damaged = await replicas.findings.damaged_indexes(place, is_fresh=misses_objects)
+        damaged = await replicas.findings.damage(place, is_fresh=misses_objects)
         state = await replicas.disk.store.load(place)
         reason = "; ".join([*absent, *damaged][:_NAMED_MAX])
         is_deleted = state is not None and state.is_deleted
@@ -41,6 +41,16 @@ async def check_files(replicas: Replicas, key: ReplicaKey, refusal: MeshError | 
             raise Corrupt(f"files of this node's replica are {what}", repository=place.repository, detail=reason)
         parent = None if state is None else state.fork_parent
         place = None if parent is None else ReplicaKey(key.home, parse_repository_id(parent))
+    if await _is_out_of_use(replicas, key):
+        raise ReplicaBehind("this replica is damaged and being replaced", repository=key.repository)
+
+
+async def _is_out_of_use(replicas: Replicas, key: ReplicaKey) -> bool:
+    """Whether it is about to be set aside, or was and is not filled yet."""
+    if replicas.activity.is_damaged(key):
+        return True
+    state = await replicas.disk.store.load(key)
+    return (state is None or not state.generation) and replicas.activity.trouble_of(key, Trouble.LISTED) is not None
 
 
 class own_faults_first:  # noqa: N801 - used as a function is, for each push

@@ -126,6 +126,14 @@ class MemoryReplicaReader:
         del key
         return ()
 
+    async def has_lost_commits(self, key: ReplicaKey) -> bool:
+        """Whether a reference names what is not here."""
+        replica = self._disk.replicas.get(key)
+        if replica is None or replica.state.is_deleted:
+            return False
+        objects = self._disk.objects_of(key)
+        return any(symbolic_target(value) is None and ObjectId(value) not in objects for value in replica.refs.values())
+
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         """What a test took away."""
         replica = self._disk.replicas.get(key)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Corrupt, RepositoryNotFound
+from meshnode.base.errors import Corrupt, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import BEGINNING, Generation, RefName, RefsDigest, RefValue, symbolic_target
 from meshnode.base.turns import Turns
 from meshnode.config import PushSettings
@@ -27,6 +27,7 @@ from meshnode.git.replica.checksums import is_sound
 from meshnode.git.replica.derived_files import remove_damaged_derived_files
 from meshnode.git.replica.former_lenders import leave_out_damaged
 from meshnode.git.replica.frozen import frozen, shared_objects
+from meshnode.git.replica.lost_commits import has_lost_commits
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import Inspection, RefsSnapshot, ReplicaState, StoredPack
@@ -156,6 +157,17 @@ class GitReplicaReader:
             return ()
         async with self._replicas.lock(key):  # one that came just now may have been half there
             return [f"{path.name} is damaged" for path in suspects if not await is_sound(path, state.object_format)]
+
+    async def has_lost_commits(self, key: ReplicaKey) -> bool:
+        """Whether one of the newest commits that references lead to is not there. Raises Corrupt."""
+        try:
+            refs = (await self.snapshot(key)).refs
+        except (RepositoryNotFound, ReplicaBehind):
+            return False
+        if not await has_lost_commits(self._replicas.commands, self._replicas.layout.repository(key), refs):
+            return False
+        state = await self._replicas.load_state(key)
+        return state is not None and not state.is_deleted
 
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:
         """What is gone, by the names of files. Raises Corrupt."""

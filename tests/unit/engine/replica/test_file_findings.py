@@ -11,6 +11,10 @@ from tests.sim.virtual_time import VirtualClock, run_virtual
 from tests.unit.wire.samples import KEY
 
 
+def reader_of(look):
+    return Mock(damaged_indexes=look, has_lost_commits=AsyncMock(return_value=False))
+
+
 @pytest.mark.parametrize(("found", "good_ms"), [([], SOUND_MS), (["pack-1.idx is damaged"], DAMAGED_MS)])
 def test_one_look_does_for_all_until_it_is_old_or_its_copy_gone(found, good_ms):
     clock = VirtualClock()
@@ -21,10 +25,10 @@ def test_one_look_does_for_all_until_it_is_old_or_its_copy_gone(found, good_ms):
 
     async def story():
         look, activity = AsyncMock(side_effect=read), NodeActivity(clock)
-        findings = FileFindings(Mock(damaged_indexes=look), activity, clock)
+        findings = FileFindings(reader_of(look), activity, clock)
 
         async def looks():
-            assert await asyncio.gather(*(findings.damaged_indexes(KEY) for _ in range(9))) == [found] * 9
+            assert await asyncio.gather(*(findings.damage(KEY) for _ in range(9))) == [found] * 9
             return look.await_count
 
         assert await looks() == 1
@@ -34,7 +38,7 @@ def test_one_look_does_for_all_until_it_is_old_or_its_copy_gone(found, good_ms):
         assert await looks() == 2
         activity.note_set_aside(KEY)
         assert await looks() == 3
-        await findings.damaged_indexes(KEY, is_fresh=True)
+        await findings.damage(KEY, is_fresh=True)
         assert await looks() == 4
 
     run_virtual(story())
@@ -48,12 +52,12 @@ def test_no_read_waits_behind_the_looks_of_refused_pushes():
         return []
 
     async def story():
-        findings = FileFindings(Mock(damaged_indexes=read), NodeActivity(clock), clock)
-        await findings.damaged_indexes(KEY)
-        pushes = asyncio.gather(*(findings.damaged_indexes(KEY, is_fresh=True) for _ in range(9)))
+        findings = FileFindings(reader_of(read), NodeActivity(clock), clock)
+        await findings.damage(KEY)
+        pushes = asyncio.gather(*(findings.damage(KEY, is_fresh=True) for _ in range(9)))
         await clock.sleep(1)
         began_ms = clock.monotonic_ms()
-        await findings.damaged_indexes(KEY)
+        await findings.damage(KEY)
         assert clock.monotonic_ms() == began_ms
         await pushes
 
