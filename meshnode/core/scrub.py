@@ -149,7 +149,8 @@ def judge_files(finding: Finding, absent: Sequence[str]) -> Finding:
 
 def real_problems(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ...]:
     """Complaints that two looks in a row share; somebody's git at work in the replica makes some that the second has not."""
-    return tuple(problem for problem in first if problem in set(second))
+    again = set(second)
+    return tuple(problem for problem in first if problem in again)
 
 
 def may_be_taken_out(own: NodeId, record: Record, partition: Partition) -> bool:

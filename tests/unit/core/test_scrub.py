@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import replace
+from unittest.mock import MagicMock
 
 import pytest
 
@@ -112,6 +113,13 @@ def test_of_a_deleted_repository_nothing_is_expected() -> None:
 def test_only_what_two_looks_share_is_a_problem() -> None:
     assert real_problems(("missing blob a", "invalid pointer b"), ("missing blob a",)) == ("missing blob a",)
     assert real_problems(("invalid pointer b",), ()) == ()
+
+
+def test_each_look_is_gone_through_once() -> None:
+    """A lost pack makes tens of thousands of complaints, and the event loop waits."""
+    second = MagicMock(**{"__iter__.return_value": ["a", "b"]})
+    assert real_problems(("a", "b", "c"), second) == ("a", "b")
+    assert second.__iter__.call_count == 1
 
 
 def test_the_last_replica_believed_in_is_never_taken_out() -> None:
