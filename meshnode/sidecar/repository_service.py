@@ -11,6 +11,7 @@ from meshnode.base.ids import Generation, NodeId, parse_repository_name
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
 from meshnode.git.process.command import GitCommands
+from meshnode.git.process.fsck import run_fsck
 from meshnode.ports import Clock, Consistency
 from meshnode.rpc.pipeline.call import Answer, Call
 from meshnode.rpc.pipeline.forward import Forwarder, Route
@@ -123,13 +124,8 @@ class ForeignChecks:
 
     async def fsck(self, key: ReplicaKey) -> list[str]:
         """What `git fsck` has to complain about, one line each."""
-        done = await self._commands.run(
-            ["fsck", "--full", "--no-dangling", "--no-progress"],
-            git_dir=self._views.repository(key),
-            deadline_ms=FSCK_MS,
-        )
-        lines = (done.stdout + b"\n" + done.stderr).decode(errors="replace").splitlines()
-        return [line for line in lines if line.strip() and not line.startswith(("notice: ", "Checking "))]
+        path = self._views.repository(key)
+        return await run_fsck(self._commands, path, ["--full"], quiet=("notice: ", "Checking "), deadline_ms=FSCK_MS)
 
 
 def size_of(repository: Path) -> int:

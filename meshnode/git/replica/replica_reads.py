@@ -22,6 +22,7 @@ from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.names import find_names
+from meshnode.git.process.fsck import run_fsck
 from meshnode.git.replica.absent import absent_files
 from meshnode.git.replica.checksums import is_sound
 from meshnode.git.replica.derived_files import remove_damaged_derived_files
@@ -204,18 +205,10 @@ class GitReplicaReader:
         return lines
 
     async def _fsck(self, place: Path, arguments: list[str], quiet: tuple[str, ...]) -> list[str]:
-        completed = await self._replicas.commands.run(
-            ["fsck", *arguments, "--no-dangling", "--no-progress"],
-            git_dir=place,
-            deadline_ms=_SLOW_MS,
-            config=tuple(f"fsck.{message_id}=ignore" for message_id in self._push.fsck_ignore),
-            is_question=True,
+        ignored = [f"fsck.{message_id}=ignore" for message_id in self._push.fsck_ignore]
+        return await run_fsck(
+            self._replicas.commands, place, arguments, quiet=quiet, deadline_ms=_SLOW_MS, config=ignored
         )
-        text = (completed.stdout + b"\n" + completed.stderr).decode(errors="replace").replace(f"{place}/", "")
-        lines = [" ".join(line.split()) for line in text.split("\n") if line.strip() and not line.startswith(quiet)]
-        if completed.returncode != 0 and not text.strip():
-            lines = [f"error: git fsck ended with {completed.returncode}"]
-        return lines
 
     async def size_bytes(self, key: ReplicaKey) -> int:
         """Bytes of all files of the replica. Raises RepositoryNotFound."""
