@@ -60,7 +60,7 @@ class PeerTimeouts:
     """A health call, to measure the way; it must not outlast the interval by much."""
     call_ms: int = 10_000
     """Commit, abort, describe: applying a round of many references takes seconds."""
-    deep_ms: int = 600_000
+    deep_ms: int = 3_600_000
     """Describe with fsck of a large repository."""
     read_ms: int = 120_000
     """History, snapshot, tombstones."""

@@ -73,6 +73,11 @@ class Method:
         return self.role is CallerRole.INVITED
 
     @property
+    def may_be_long(self) -> bool:
+        """Whether a call has the time of a stream. So has a node's question: whether a replica is sound takes as long as it is large."""
+        return self.is_streaming or (self.role is CallerRole.NODE and self.kind is Kind.ACCESSOR)
+
+    @property
     def is_replay_refused(self) -> bool:
         """Whether a token of this method is good only once."""
         return self.kind is not Kind.ACCESSOR

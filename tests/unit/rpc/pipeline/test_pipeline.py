@@ -385,6 +385,20 @@ async def test_write_that_takes_too_long_is_answered_as_unknown() -> None:
     assert type(error) is OutcomeUnknown
 
 
+async def test_a_node_may_take_longer_than_a_user_to_find_out_whether_it_is_sound() -> None:
+    """Else the damaged replica of a large repository is never replaced."""
+    site = Site(replication=FakeReplication(gate=asyncio.Event()), unary_ms_max=50, stream_ms_max=600_000)
+    commit = replication_pb2.CommitRequest(key=key_message(KEY), round_id="b" * 32, generation=42)
+    request = replication_pb2.DescribeReplicaRequest(key=key_message(KEY), deep=True)
+    async with site.calling("n2") as node:
+
+        async def outlast_another_call(*_: object, **__: object) -> None:
+            await _refusal(node, "/mesh.v1.ReplicationService/Commit", commit.SerializeToString())
+
+        site.replication.describe = outlast_another_call
+        await node.call("ReplicationService/DescribeReplica", request, replication_pb2.DescribeReplicaResponse)
+
+
 async def test_a_write_knows_how_long_it_may_wait_in_a_line() -> None:
     site, seen = Site(unary_ms_max=60_000), []
 
