@@ -173,6 +173,21 @@ def test_nobody_is_refused_for_what_one_replica_has_lost(
         asked.wait_consistent(name)
 
 
+@pytest.mark.parametrize(
+    ("harm", "told"),
+    [(lose_packs, "invalid sha1 pointer"), (lambda replica: (replica / "HEAD").unlink(), "HEAD")],
+    ids=["packs", "HEAD"],
+)
+def test_verify_calls_a_replica_that_cannot_be_read_damaged(asked: Cluster, work: Path, name: str, harm, told) -> None:
+    push(asked, name, work, "two")
+    harm(asked.replica_path(VICTIM, name))
+    shown = asked.meshnode("repo", "verify", name, check=False).stdout
+    assert "NOT ok: the replicas differ or are damaged" in shown
+    assert told in shown
+    assert scrub(asked, name)[1][f"n{VICTIM}"]["verdict"] == "damaged"
+    asked.wait_consistent(name)
+
+
 def copy_of(replica: Path, place: Path) -> Path:
     """An older copy, as a backup would have it."""
     shutil.copytree(replica, place, symlinks=True)

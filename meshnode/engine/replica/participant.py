@@ -312,6 +312,10 @@ class Participant:
             digest = await self._replicas.disk.reader.digest_on_disk(key)
             snapshot = await self._replicas.disk.reader.snapshot(key)  # writes go on while the objects are read
         problems = await self._replicas.disk.reader.fsck(key)
+        try:
+            object_digest = await self._replicas.disk.reader.object_digest(key, snapshot)
+        except Corrupt as damage:
+            object_digest, problems = "", [damage.message, *problems]
         return ReplicaDescription(
             node=self._own,
             generation=state.generation,
@@ -321,7 +325,7 @@ class Participant:
             size_bytes=description.size_bytes,
             prepared=tuple(known.round_id for known in state.prepared),
             digest_on_disk=digest,
-            object_digest=await self._replicas.disk.reader.object_digest(key, snapshot),
+            object_digest=object_digest,
             problems=tuple(problems),
         )
 

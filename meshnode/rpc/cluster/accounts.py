@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
 
-from meshnode.base.errors import MeshError
+from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import NodeId
 from meshnode.core.round import ReplicaKey
 from meshnode.ports import Activity, Peers, ReplicaDescription, Replication
@@ -17,6 +17,12 @@ from meshnode.rpc.pipeline.retry import WAIT_MS, ask_with_retry
 
 Account = ReplicaDescription | str | None
 """What a member said of its replica; None: it has none; a text: why it did not say."""
+
+
+class Damage(str):
+    """Why a member that did answer has no account: it cannot read its replica."""
+
+    __slots__ = ()
 
 
 class Accounts:
@@ -66,6 +72,8 @@ class Accounts:
                 return await ask_with_retry(lambda: self._peers.describe(node, key, deep=deep), retry_ms)
         except TimeoutError:
             return f"no answer within {time_ms} ms"
+        except Corrupt as damage:
+            return Damage(f"damaged: {damage}")
         except MeshError as error:
             return f"no answer: {error.message}"
 

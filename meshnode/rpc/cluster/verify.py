@@ -16,7 +16,7 @@ from meshnode.core.formats import LEVEL_FIRST
 from meshnode.core.partition import Partition
 from meshnode.core.record import Record, consistent_nodes
 from meshnode.ports import Clock, Membership, Reads, ReplicaDescription
-from meshnode.rpc.cluster.accounts import Account, Accounts
+from meshnode.rpc.cluster.accounts import Account, Accounts, Damage
 from meshnode.telemetry.access import notes_here
 from meshnode.v1 import repository_pb2
 
@@ -125,6 +125,7 @@ def _report(
             report.reachable = True
             report.problems.append("the node has no such replica")
         else:
+            report.reachable = isinstance(account, Damage)
             report.problems.append(account)
         if node in believed and not is_good:
             response.ok = False
