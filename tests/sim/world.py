@@ -244,6 +244,8 @@ class World:
             wanted = replace(known, state=state)
             if await self.catalog.transact([Compare(key, revision)], [Put(key, encode_node(wanted))]) is not None:
                 self._states[name] = state
+                if entry is None and self.auditor.format_level > LEVEL_FIRST:
+                    self.outdated.discard(name)  # a real join takes no program that is older than the cluster
                 return
 
     async def move(self, number: PartitionId, wanted: Sequence[NodeId]) -> None:
