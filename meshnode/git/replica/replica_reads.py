@@ -161,12 +161,16 @@ class GitReplicaReader:
 
     async def has_lost_commits(self, key: ReplicaKey) -> bool:
         """Whether one of the newest commits that references lead to is not there. Raises Corrupt."""
+        if not await self._is_there(key):
+            return False
         try:
             refs = (await self.snapshot(key)).refs
         except (RepositoryNotFound, ReplicaBehind):
             return False
-        if not await has_lost_commits(self._replicas.commands, self._replicas.layout.repository(key), refs):
-            return False
+        is_lost = await has_lost_commits(self._replicas.commands, self._replicas.layout.repository(key), refs)
+        return is_lost and await self._is_there(key)  # else deleted meanwhile
+
+    async def _is_there(self, key: ReplicaKey) -> bool:
         state = await self._replicas.load_state(key)
         return state is not None and not state.is_deleted
 

@@ -12,7 +12,8 @@ from meshnode.base.errors import DeadlineExceeded, Hindered, Overloaded
 from meshnode.base.ids import HEAD, RefName, symbolic
 from meshnode.git.replica.lost_commits import TIPS_MAX, has_lost_commits
 from tests.adapters.git.replica.test_absent import filled, lose_both
-from tests.contract.replica_fixtures import KEY, MAIN, GitTestDisk, created, git, git_disk, source, write
+from tests.adapters.git.replica.test_shared_objects import delete, forked, with_a_commit
+from tests.contract.replica_fixtures import FORK, KEY, MAIN, GitTestDisk, created, git, git_disk, source, write
 
 __all__ = ["git_disk", "source"]
 
@@ -42,6 +43,19 @@ async def test_nothing_is_lost_of_no_replica_an_empty_one_or_one_whose_tags_name
     tags = {RefName("refs/tags/file"): objects.blob, RefName("refs/tags/v1"): objects.tag}
     await write(stores, writes, writes.update(tags), git_disk.pack([objects.tag]))
     assert not await stores.reader.has_lost_commits(KEY)
+
+
+async def test_of_a_deleted_parent_only_what_its_fork_needs_counts(git_disk: GitTestDisk) -> None:
+    stores = git_disk.open()
+    parent = await with_a_commit(git_disk, stores)
+    await forked(stores, parent)
+    await delete(stores, parent)
+    (git_disk.repository(KEY) / "packed-refs").write_text("nobody mends this\n")
+    reader = git_disk.open().reader
+    assert not await reader.has_lost_commits(KEY)
+    assert not await reader.has_lost_commits(FORK)
+    lose_both(git_disk.repository(KEY))
+    assert await reader.has_lost_commits(FORK)
 
 
 async def test_the_default_branch_is_among_the_few_of_very_many_references(git_disk: GitTestDisk) -> None:
