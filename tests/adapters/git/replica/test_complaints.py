@@ -6,6 +6,7 @@ import pytest
 
 from meshnode.base.ids import ObjectId
 from meshnode.config import PushSettings
+from meshnode.sidecar.repository_service import ForeignChecks
 from tests.chaos.packs import GitObject, make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import KEY, MAIN, GitTestDisk, created, git, git_disk, source, write
 
@@ -65,3 +66,11 @@ async def test_a_great_loss_is_told_in_short_and_alike_at_its_end(git_disk: GitT
     lose_what_is_apart(git_disk)
     *named, last = (await git_disk.open().reader.inspect(KEY, is_deep=True)).problems
     assert (len(named), last) == (1_000, "error: and more")
+
+
+async def test_a_sidecar_tells_warnings_too_and_damage_before_them(git_disk: GitTestDisk) -> None:
+    await write_trees(git_disk, [warned_of(number) for number in range(MANY)], apart=[FILE])
+    checks = ForeignChecks(git_disk, git_disk.commands)
+    assert {line[:15] for line in await checks.fsck(KEY)} == {"warning in tree"}
+    lose_what_is_apart(git_disk)
+    assert any(FILE.oid in line for line in (await checks.fsck(KEY))[:3])
