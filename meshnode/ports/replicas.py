@@ -299,7 +299,10 @@ class ReplicaReader(Protocol):
         ...
 
     async def has_lost_commits(self, key: ReplicaKey) -> bool:
-        """Whether one of the newest commits that references lead to is not there; False of what is deleted. Takes a git process."""
+        """Whether one of the newest commits that references lead to is not there; False of what is deleted. Takes a git process.
+
+        Raises DeadlineExceeded, Overloaded, Hindered: git cannot be asked now. Corrupt: the references cannot be read.
+        """
         ...
 
     async def absent_files(self, key: ReplicaKey) -> Sequence[str]:

@@ -7,8 +7,9 @@ in a replica that nobody has asked for long, of which nothing is remembered.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
+from meshnode.base.errors import DeadlineExceeded, Hindered, Overloaded
 from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
@@ -19,10 +20,20 @@ SOUND_MS: Final = 600_000
 """How long a replica counts as sound."""
 DAMAGED_MS: Final = 10_000
 """How long it counts as damaged: somebody may put a file back."""
+UNSURE_MS: Final = 60_000
+"""How long it is believed where git could not be asked: a busy node is not to wait for that at each refusal."""
 HARMLESS_MS: Final = 3_600_000
 """How long a doubt counts as settled. Not for ever: a fork's goes on to its parent, whose scrub may come to no end."""
 REPLICAS_MAX: Final = 5_000
 LOST_COMMITS: Final = "commits that references lead to are missing"
+
+
+class _Look(NamedTuple):
+    number: int
+    """How many had begun before it."""
+    copy: Copy
+    until_ms: int
+    damage: Sequence[str]
 
 
 class FileFindings:
@@ -33,22 +44,33 @@ class FileFindings:
         self._activity = activity
         self._clock = clock
         self._looks = KeyedLocks()
-        self._found: LruCache[ReplicaKey, tuple[Copy, int, Sequence[str]]] = LruCache(REPLICAS_MAX)
+        self._begun = 0
+        self._found: LruCache[ReplicaKey, _Look] = LruCache(REPLICAS_MAX)
         self._harmless: LruCache[tuple[ReplicaKey, str], int] = LruCache(REPLICAS_MAX)
 
     async def damage(self, key: ReplicaKey, *, is_fresh: bool = False) -> Sequence[str]:
-        """What names of files do not show, in words: damaged indexes, lost commits; by the last look, unless it `is_fresh`. Raises Corrupt."""
+        """What names of files do not show, in words: damaged indexes, lost commits. Raises Corrupt.
+
+        By the last look; where it `is_fresh`, by one that begins from now on, which all share who wait for it.
+        """
+        first = self._begun if is_fresh else 0
         async with self._looks.hold((key, is_fresh)):
-            if not is_fresh and (known := self._found.get(key)) is not None:
-                copy, until_ms, damaged = known
-                if not copy.is_gone and self._clock.monotonic_ms() < until_ms:
-                    return damaged
-            copy = self._activity.copy_of(key)
-            damaged = await self._reader.damaged_indexes(key)
-            if not damaged and await self._reader.has_lost_commits(key):
-                damaged = [LOST_COMMITS]
-            self._found.put(key, (copy, self._clock.monotonic_ms() + (DAMAGED_MS if damaged else SOUND_MS), damaged))
-            return damaged
+            look = self._found.get(key)
+            if look is None or look.number < first or look.copy.is_gone or self._clock.monotonic_ms() >= look.until_ms:
+                look = await self._look(key)
+                self._found.put(key, look)
+            return look.damage
+
+    async def _look(self, key: ReplicaKey) -> _Look:
+        number, copy, sound_ms = self._begun, self._activity.copy_of(key), SOUND_MS
+        self._begun += 1
+        damage = await self._reader.damaged_indexes(key)
+        try:
+            if not damage and await self._reader.has_lost_commits(key):
+                damage = [LOST_COMMITS]
+        except (DeadlineExceeded, Hindered, Overloaded):
+            sound_ms = UNSURE_MS
+        return _Look(number, copy, self._clock.monotonic_ms() + (DAMAGED_MS if damage else sound_ms), damage)
 
     def note_harmless(self, key: ReplicaKey, reason: str) -> None:
         """A replica that was doubted for `reason` has all that its references lead to."""

@@ -23,6 +23,7 @@ from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.names import find_names
 from meshnode.git.process.fsck import run_fsck
+from meshnode.git.process.queries import Queries
 from meshnode.git.replica.absent import absent_files
 from meshnode.git.replica.checksums import is_sound
 from meshnode.git.replica.derived_files import remove_damaged_derived_files
@@ -160,14 +161,14 @@ class GitReplicaReader:
             return [f"{path.name} is damaged" for path in suspects if not await is_sound(path, state.object_format)]
 
     async def has_lost_commits(self, key: ReplicaKey) -> bool:
-        """Whether one of the newest commits that references lead to is not there. Raises Corrupt."""
+        """Whether one of the newest commits that references lead to is not there. Raises as `ports.ReplicaReader`."""
         if not await self._is_there(key):
             return False
         try:
             refs = (await self.snapshot(key)).refs
         except (RepositoryNotFound, ReplicaBehind):
             return False
-        is_lost = await has_lost_commits(self._replicas.commands, self._replicas.layout.repository(key), refs)
+        is_lost = await has_lost_commits(Queries(self._replicas.commands, self._replicas.layout), key, refs)
         return is_lost and await self._is_there(key)  # else deleted meanwhile
 
     async def _is_there(self, key: ReplicaKey) -> bool:

@@ -10,6 +10,7 @@ import pytest
 
 from meshnode.base.errors import DeadlineExceeded, Hindered, Overloaded
 from meshnode.base.ids import HEAD, RefName, symbolic
+from meshnode.git.process.queries import Queries
 from meshnode.git.replica.lost_commits import TIPS_MAX, has_lost_commits
 from tests.adapters.git.replica.test_absent import filled, lose_both
 from tests.adapters.git.replica.test_shared_objects import delete, forked, with_a_commit
@@ -60,13 +61,13 @@ async def test_of_a_deleted_parent_only_what_its_fork_needs_counts(git_disk: Git
 
 async def test_the_default_branch_is_among_the_few_of_very_many_references(git_disk: GitTestDisk) -> None:
     await filled(git_disk)
-    commands, path = git_disk.commands, git_disk.repository(KEY)
+    queries = Queries(git_disk.commands, git_disk)
     many = {f"refs/tags/{number}": git_disk.objects.first for number in range(5 * TIPS_MAX)}
-    assert not await has_lost_commits(commands, path, many)
-    assert await has_lost_commits(commands, path, {HEAD: symbolic(MAIN), MAIN: "1" * 40, **many})
+    assert not await has_lost_commits(queries, KEY, many)
+    assert await has_lost_commits(queries, KEY, {HEAD: symbolic(MAIN), MAIN: "1" * 40, **many})
 
 
 @pytest.mark.parametrize("error", [DeadlineExceeded, Hindered, Overloaded])
-async def test_a_git_that_cannot_answer_is_no_loss(tmp_path: Path, error) -> None:
-    commands = AsyncMock(**{"run.side_effect": error("not now")})
-    assert not await has_lost_commits(commands, tmp_path, {MAIN: "1" * 40})
+async def test_a_git_that_cannot_answer_is_no_loss(error) -> None:
+    with pytest.raises(error):
+        await has_lost_commits(AsyncMock(**{"run.side_effect": error("not now")}), KEY, {MAIN: "1" * 40})

@@ -5,6 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from meshnode.base.errors import DeadlineExceeded, Hindered, Overloaded
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.replica.file_findings import DAMAGED_MS, SOUND_MS, FileFindings
 from tests.sim.virtual_time import VirtualClock, run_virtual
@@ -40,6 +41,38 @@ def test_one_look_does_for_all_until_it_is_old_or_its_copy_gone(found, good_ms):
         assert await looks() == 3
         await findings.damage(KEY, is_fresh=True)
         assert await looks() == 4
+
+    run_virtual(story())
+
+
+@pytest.mark.parametrize("error", [DeadlineExceeded, Hindered, Overloaded])
+def test_a_git_that_cannot_be_asked_is_no_loss_and_is_asked_again_soon(error):
+    clock = VirtualClock()
+
+    async def story():
+        reader = reader_of(AsyncMock(return_value=[]))
+        reader.has_lost_commits.side_effect = [error("not now"), True]
+        findings = FileFindings(reader, NodeActivity(clock), clock)
+        assert not await findings.damage(KEY)
+        assert not await findings.damage(KEY)
+        await clock.sleep(60_000)
+        assert await findings.damage(KEY)
+
+    run_virtual(story())
+
+
+def test_refused_pushes_share_a_look_that_began_after_they_came():
+    clock, began_ms = VirtualClock(), []
+
+    async def read(_key):
+        began_ms.append(clock.monotonic_ms())
+        await clock.sleep(300)
+        return [f"look {len(began_ms)}"]
+
+    async def story():
+        findings = FileFindings(reader_of(read), NodeActivity(clock), clock)
+        found = await asyncio.gather(*(findings.damage(KEY, is_fresh=True) for _ in range(100)))
+        assert found == [["look 1"]] + 99 * [["look 2"]]
 
     run_virtual(story())
 
