@@ -38,6 +38,8 @@ CLOSING_MS: Final = 15_000
 """A node drains for `limits.drain_ms` and then closes; one that takes longer than this for it hangs and is killed."""
 KILLED_MS: Final = 10_000
 """How long the kernel may take to end a killed process (it may be in a disk write)."""
+SHOWN_MS: Final = 10_000
+"""How long a busy machine may take to load a new process's program."""
 LOG_TAIL_LINES: Final = 8
 _LOG_TAIL_BYTES: Final = 8_192
 ENDING_MS: Final = 2_000
@@ -133,7 +135,25 @@ def start_process(layout: Layout, node: NodeId, command: NodeCommand = serve_com
             exit_code=ExitCode.SETUP,
         ) from error
     replace_file(layout.pid_file(node), f"{pid}\n")
+    _wait_shown(pid, layout.config_file(node))
     return StartedNode(node, pid, log_offset)
+
+
+def _wait_shown(pid: int, config_file: Path) -> None:
+    """Wait until a new child shows its own arguments, or has ended.
+
+    The kernel lets the parent go on before the child has its own memory. Until then /proc shows the parent's arguments,
+    and the pid file would be taken for a stale one.
+    """
+    deadline = time.monotonic() + SHOWN_MS / 1_000
+    with contextlib.suppress(ProcessLookupError):  # where SIGCHLD is ignored, a child that ends is gone at once
+        descriptor = pidfd_open(pid)
+        try:
+            while not is_serving(pid, config_file) and time.monotonic() < deadline:
+                if _wait_gone(descriptor, time.monotonic() + _EMPTY_READ_PAUSE_S):
+                    return
+        finally:
+            os.close(descriptor)
 
 
 def stop_processes(layout: Layout, nodes: Sequence[NodeId], *, stop_ms: int | None = None) -> dict[NodeId, str]:

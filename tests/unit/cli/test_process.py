@@ -73,6 +73,23 @@ def test_a_python_that_cannot_spawn_into_a_session_gives_a_node_a_group_of_its_o
     assert reap(started.pid) == 0
 
 
+def test_a_started_process_is_found_however_late_it_shows_its_own_arguments(
+    layout: Layout, cluster: ClusterFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The kernel lets the parent go on while /proc still shows the child with the parent's arguments."""
+
+    def spawn(_, arguments, environment, spawn=os.posix_spawn, **options) -> int:
+        late = [sys.executable, "-c", "import os, sys; os.execv(sys.executable, os.environ['LATE'].split('\\n'))"]
+        return spawn(late[0], late, {**environment, "LATE": "\n".join(arguments)}, **options)
+
+    monkeypatch.setattr(os, "posix_spawn", spawn)
+    started = start_process(layout, N1, fake_command())
+    assert find_process(layout, N1) == started.pid
+    wait_until_ready(layout, cluster.nodes[:1], [started])
+    assert stop_processes(layout, [N1]) == {N1: "stopped"}
+    assert reap(started.pid) == 0
+
+
 def test_a_process_is_found_and_stopped_by_another_name_of_its_directory(
     layout: Layout, cluster: ClusterFile, tmp_path: Path
 ) -> None:
