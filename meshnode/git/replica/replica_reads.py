@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 import logging
 import os
-from collections.abc import Coroutine, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
+from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -44,6 +44,8 @@ WALKS_AT_ONCE: Final = max(2, PROCESSORS)
 """Such walks that callers have asked for: more would end no sooner, and leave the node no time to keep its lease."""
 WALK_TURN_MS: Final = 10_000
 """One that takes longer lets the next one begin."""
+WALKS_MAX: Final = 3 * WALKS_AT_ONCE
+"""However long they take: each has a git process with a large repository's worth of memory."""
 _READ_BYTES: Final = 1 << 20
 _PACKS_PER_PROCESS: Final = 100
 """Paths of one command line; far below what the system allows."""
@@ -60,6 +62,7 @@ class GitReplicaReader:
         self._replicas = replicas
         self._push = push
         self._walks = Turns(at_once=WALKS_AT_ONCE, turn_ms=WALK_TURN_MS)
+        self._long_walks = Turns(at_once=WALKS_MAX, turn_ms=None)
 
     async def snapshot(self, key: ReplicaKey) -> RefsSnapshot:
         """The references of the applied generation. Raises RepositoryNotFound, ReplicaBehind, Corrupt."""
@@ -228,8 +231,11 @@ class GitReplicaReader:
         async with self._turn():
             return await self._digest_from(key, tips)
 
-    def _turn(self) -> AbstractAsyncContextManager[None]:
-        return self._walks.take(None, notes_here().actor)
+    @asynccontextmanager
+    async def _turn(self) -> AsyncIterator[None]:
+        actor = notes_here().actor
+        async with self._walks.take(None, actor), self._long_walks.take(None, actor):
+            yield
 
     async def _digest_from(self, key: ReplicaKey, tips: bytes) -> str:
         process = await self._replicas.commands.open(

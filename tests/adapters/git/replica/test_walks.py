@@ -10,6 +10,7 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.replica import replica_reads
 from meshnode.telemetry.access import taking_notes
 from tests.adapters.git.process.test_command import shell
+from tests.adapters.git.processes import children
 from tests.adapters.git.replica.test_absent import filled
 from tests.contract.replica_fixtures import KEY, GitTestDisk, git_disk, source
 
@@ -48,3 +49,19 @@ async def test_callers_walk_by_turns(git_disk: GitTestDisk, monkeypatch: pytest.
 
     await asyncio.gather(*map(ask, [*["job"] * 9, "ada"]))
     assert ended.index("ada") == 2
+
+
+async def test_walks_that_outlast_their_turns_do_not_pile_up(
+    git_disk: GitTestDisk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await filled(git_disk)
+    monkeypatch.setattr(replica_reads, "WALK_TURN_MS", 0)
+    monkeypatch.setattr(replica_reads, "WALKS_MAX", 3)
+    reader, running = git_disk.open().reader, []
+    await reader.snapshot(KEY)
+    walks = asyncio.gather(*[reader.fsck(KEY) for _ in range(20)])
+    while not walks.done():
+        running.append(len(children()))
+        await asyncio.sleep(0)
+    assert await walks == [[]] * 20
+    assert 0 < max(running) <= 3
