@@ -124,7 +124,8 @@ def method_lines(
         yield doc
         yield f"        return self._caller.stream({constant}, {word}, {answer}, timeout_ms=timeout_ms)"
     else:
-        limit = "STREAM_MS" if method.client_streaming else "CALL_MS"
+        is_long = method.client_streaming or method.options.Extensions[annotations_pb2.slow]
+        limit = "STREAM_MS" if is_long else "CALL_MS"
         call = "upload" if method.client_streaming else "unary"
         yield f"    async def {snake(method.name)}(self, {sent}, *, timeout_ms: int = {limit}) -> {answer}:"
         yield doc

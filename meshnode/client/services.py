@@ -1083,7 +1083,7 @@ class MaintenanceService:
         self._caller = caller
 
     async def scrub_repository(
-        self, request: maintenance_pb2.ScrubRepositoryRequest, *, timeout_ms: int = CALL_MS
+        self, request: maintenance_pb2.ScrubRepositoryRequest, *, timeout_ms: int = STREAM_MS
     ) -> maintenance_pb2.ScrubRepositoryResponse:
         """Have every replica read everything it holds, now; one that is damaged takes itself out and is filled from a
         peer.
@@ -1095,7 +1095,7 @@ class MaintenanceService:
         )
 
     async def optimize_repository(
-        self, request: maintenance_pb2.OptimizeRepositoryRequest, *, timeout_ms: int = CALL_MS
+        self, request: maintenance_pb2.OptimizeRepositoryRequest, *, timeout_ms: int = STREAM_MS
     ) -> maintenance_pb2.OptimizeRepositoryResponse:
         """Combine packs, pack references and bring the commit graph up to date, one replica after the other.
 
@@ -2066,7 +2066,7 @@ class RepositoryService:
         return await self._caller.unary(_REPOSITORY_SIZE, request, repository_pb2.SizeResponse, timeout_ms=timeout_ms)
 
     async def verify(
-        self, request: repository_pb2.VerifyRequest, *, timeout_ms: int = CALL_MS
+        self, request: repository_pb2.VerifyRequest, *, timeout_ms: int = STREAM_MS
     ) -> repository_pb2.VerifyResponse:
         """Compare the replicas: references as files say, reachable objects, git fsck.
 
@@ -2085,7 +2085,7 @@ class RepositoryService:
         )
 
     async def fsck(
-        self, request: repository_pb2.FsckRequest, *, timeout_ms: int = CALL_MS
+        self, request: repository_pb2.FsckRequest, *, timeout_ms: int = STREAM_MS
     ) -> repository_pb2.FsckResponse:
         """`git fsck` of the answering replica: what git says of its objects and of what its references reach.
 

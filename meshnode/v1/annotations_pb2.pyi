@@ -36,3 +36,5 @@ ROLE_FIELD_NUMBER: _ClassVar[int]
 role: _descriptor.FieldDescriptor
 AUDITED_FIELD_NUMBER: _ClassVar[int]
 audited: _descriptor.FieldDescriptor
+SLOW_FIELD_NUMBER: _ClassVar[int]
+slow: _descriptor.FieldDescriptor

@@ -59,6 +59,8 @@ class Method:
     """Health or reflection: may be open to callers without a token, and answers while the node drains."""
     is_audited: bool = False
     """An administrative action: it is on record before it begins (`rpc/pipeline/call_audit.py`)."""
+    is_slow: bool = False
+    """Takes as long as the repository is large."""
     has_header: bool = False
     """The request's `header` says what is asked for, in its first message."""
     name_field: str = ""
@@ -75,7 +77,7 @@ class Method:
     @property
     def may_be_long(self) -> bool:
         """Whether a call has the time of a stream. So has a node's question: whether a replica is sound takes as long as it is large."""
-        return self.is_streaming or (self.role is CallerRole.NODE and self.kind is Kind.ACCESSOR)
+        return self.is_streaming or self.is_slow or (self.role is CallerRole.NODE and self.kind is Kind.ACCESSOR)
 
     @property
     def is_replay_refused(self) -> bool:
@@ -134,6 +136,7 @@ def _annotated(method: MethodDescriptor) -> Method:
         is_answer_streaming=_streams(method, "server_streaming"),
         is_request_streaming=_streams(method, "client_streaming"),
         is_audited=_is_audited(Kind(kind), CallerRole(role), is_said=options.Extensions[annotations_pb2.audited]),
+        is_slow=options.Extensions[annotations_pb2.slow],
         has_header="header" in method.input_type.fields_by_name,
         name_field=_name_field(asked, method),
         has_consistency="consistency" in asked.fields_by_name,

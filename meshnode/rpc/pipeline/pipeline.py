@@ -390,7 +390,9 @@ class _Exchange:
     def _time_ms(self) -> int:
         remaining = self._context.time_remaining()
         limits = self._pipeline.limits
-        limit = max(limits.fetch_ms_max, limits.push_ms_max) if self._method.may_be_long else limits.unary_ms_max
+        limit = 0 if self._method.is_streaming else limits.unary_ms_max
+        if self._method.may_be_long:
+            limit = max(limit, limits.fetch_ms_max, limits.push_ms_max)
         return limit if remaining is None else min(limit, int(remaining * 1000 * ANSWER_HEADSTART))
 
     def _note(self, status: Status) -> None:

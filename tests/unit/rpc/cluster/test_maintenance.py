@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
+from google.protobuf.empty_pb2 import Empty
 
 from meshnode.auth.channel import CallFailed
 from meshnode.base.errors import (
@@ -39,6 +40,7 @@ class FakeRemote:
 
     answers: dict[NodeId, bytes | MeshError] = field(default_factory=dict)
     asked: list[tuple[NodeId, str]] = field(default_factory=list)
+    times_ms: list[int] = field(default_factory=list)
 
     async def forward_unary(
         self, node: NodeId, method: str, body: bytes, metadata: Sequence[tuple[str, str]], *, timeout_ms: int
@@ -47,6 +49,7 @@ class FakeRemote:
         assert ("mesh-forwarded", "1") in metadata
         assert timeout_ms > 0
         self.asked.append((node, method))
+        self.times_ms.append(timeout_ms)
         answer = self.answers[node]
         if isinstance(answer, MeshError):
             raise answer
@@ -103,12 +106,29 @@ async def test_damage_is_told_with_what_was_done() -> None:
 
 async def test_a_scrub_that_takes_longer_than_the_call_goes_on_and_says_so() -> None:
     site = MaintainedSite(
-        scrubs=FakeScrubs(gate=asyncio.Event()), others=FakeRemote({N2: sound(N2), N3: sound(N3)}), unary_ms_max=700
+        scrubs=FakeScrubs(gate=asyncio.Event()),
+        others=FakeRemote({N2: sound(N2), N3: sound(N3)}),
+        unary_ms_max=700,
+        stream_ms_max=700,
     )
     async with site.calling("operator") as caller:
         answer = await caller.call(SCRUB, pb.ScrubRepositoryRequest(name=NAME), pb.ScrubRepositoryResponse)
     assert list(answer.replicas[0].findings) == [STILL_RUNNING]
     assert not answer.ok
+
+
+@pytest.mark.parametrize(("unary_ms", "stream_ms"), [(600, 600_000), (600_000, 600)])
+@pytest.mark.parametrize("method", [SCRUB, OPTIMIZE])
+async def test_work_on_a_whole_repository_has_the_longest_time_that_a_call_may_have(
+    method, unary_ms, stream_ms
+) -> None:
+    site = MaintainedSite(
+        others=FakeRemote({N2: sound(N2), N3: sound(N3)}), unary_ms_max=unary_ms, stream_ms_max=stream_ms
+    )
+    async with site.calling("operator") as caller:
+        await caller.call(method, pb.ScrubRepositoryRequest(name=NAME), Empty)
+    assert len(site.others.times_ms) == 2
+    assert min(site.others.times_ms) > 600
 
 
 async def test_a_call_handed_on_by_a_node_is_answered_for_the_own_disk_only() -> None:
