@@ -20,6 +20,8 @@ class UpkeepReport:
     """Packs that went into another one and are gone."""
     note: str = ""
     """Why less was done than was wanted; "" for nothing to say."""
+    doubt: str = ""
+    """What git could not read on its way from the references; "" where it read all, or did not look."""
 
 
 class Upkeep(Protocol):

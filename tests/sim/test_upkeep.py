@@ -41,6 +41,7 @@ class Packs:
         self.bytes_per_ms = 0
         """With it, large packs take longer."""
         self.running = 0
+        self.doubt = ""
 
     @property
     def count(self) -> int:
@@ -68,7 +69,7 @@ class Packs:
             del self.there[pack.name]  # none is combined twice
         self.add(sum(pack.objects for pack in packs))
         self.combined += 1
-        return UpkeepReport(packs_before=before, packs_after=self.count, removed=len(packs))
+        return UpkeepReport(packs_before=before, packs_after=self.count, removed=len(packs), doubt=self.doubt)
 
     async def write_commit_graph(self, key: ReplicaKey) -> None:
         assert key
@@ -461,3 +462,13 @@ def test_replica_under_repair_is_left_alone() -> None:
         assert NodeId("n1") in cluster.nodes
 
     play(story)
+
+
+def test_a_replica_is_looked_at_where_its_combination_met_a_gap(caplog: pytest.LogCaptureFixture) -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        packs["n2"].doubt = "bad object"
+        for node in packs:
+            await cluster.engine(node).upkeeper.optimise(await key_of(cluster))
+
+    play(story)
+    assert [one.reason for one in caplog.records if one.message == "replica_doubted"] == ["bad object"]

@@ -289,6 +289,8 @@ class Upkeeper:
             self._busy[key].remove(chosen)
             if not self._busy[key]:
                 del self._busy[key]
+        if report.doubt:
+            self.on_doubt(key, report.doubt)
         self._seen.put(key, report.packs_after)
         self._since_graph.put(key, (self._since_graph.peek(key) or 0) + report.removed)
         log.info(

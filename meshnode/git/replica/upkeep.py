@@ -106,9 +106,13 @@ class GitUpkeep:
             window = await self._search.window(key, packs, partial(self._try, key, place, is_urgent=is_urgent))
             async with self._linked(key, sorted(names)) as objects:
                 is_all = names == before and state.fork_parent is None and not self._replicas.is_deferred(key)
-                made = ""
+                made = doubt = ""
                 if is_all and sum(pack.objects for pack in packs) >= BITMAP_OBJECTS_MIN:
-                    made = await self._pack_with_bitmap(key, place, packs, window, is_urgent=is_urgent)
+                    try:
+                        made = await self._pack_with_bitmap(key, place, packs, window, is_urgent=is_urgent)
+                    except (Corrupt, ReplicaBehind) as error:
+                        log.info("bitmap_not_written", extra={"repository": key.repository, "error": str(error)})
+                        doubt = str(error) if isinstance(error, Corrupt) else ""
                 if not made and not window and _may_be_copied(packs):
                     made = await on_disk(copy_packs, objects / "pack", sorted(names), place, state.object_format)
                 if not made and window == WINDOW and is_worth_preparing(packs):
@@ -123,7 +127,7 @@ class GitUpkeep:
             async with self._replicas.lock(key):
                 await on_disk(end_exchange, place)
         after = names_in(await on_disk(files_in, directory))
-        return UpkeepReport(packs_before=len(before), packs_after=len(after), removed=len(old))
+        return UpkeepReport(packs_before=len(before), packs_after=len(after), removed=len(old), doubt=doubt)
 
     async def _try(
         self, key: ReplicaKey, place: Path, packs: Sequence[PackFacts], window: int, *, is_urgent: bool
@@ -190,28 +194,24 @@ class GitUpkeep:
     async def _pack_with_bitmap(
         self, key: ReplicaKey, place: Path, packs: Sequence[PackFacts], window: int, *, is_urgent: bool
     ) -> str:
-        """Every object that the replica has now; "" where its references are not settled, or lead to what git cannot read.
+        """Every object that the replica has now; "" where it is gone. Git writes a bitmap only where it walks from all references itself.
 
-        Git writes a bitmap only where it walks from all references itself.
+        Raises ReplicaBehind: they are not settled; Corrupt: they lead to what git cannot read.
         """
         args = ["pack-objects", "--all", "--keep-unreachable", "--write-bitmap-index", "--delta-base-offset"]
         args += [f"--window={window}", "-q", str(place / "pack")]
-        try:
-            refs = (await self._replicas.snapshot(key)).refs  # first: what they lead to is there by then
-            async with AsyncExitStack() as held:
-                async with self._replicas.lock(key):
-                    state = await self._replicas.load_locked(key)
-                    if state is None:
-                        return ""
-                    still = await held.enter_async_context(frozen(self._replicas, state, refs))
-                niceness, later = 0 if is_urgent else NICENESS, sorted(packs, key=lambda pack: pack.objects)[:-1]
-                if window == WINDOW and is_worth_preparing(later):
-                    names = [pack.name for pack in later]
-                    await prepare_packs(still / "objects/pack", names, state.object_format, niceness)
-                said = await self._run(key, args, b"", COMBINE_MS, niceness, seen=still)
-        except (Corrupt, ReplicaBehind) as error:
-            log.info("bitmap_not_written", extra={"repository": key.repository, "error": str(error)})
-            return ""
+        refs = (await self._replicas.snapshot(key)).refs  # first: what they lead to is there by then
+        async with AsyncExitStack() as held:
+            async with self._replicas.lock(key):
+                state = await self._replicas.load_locked(key)
+                if state is None:
+                    return ""
+                still = await held.enter_async_context(frozen(self._replicas, state, refs))
+            niceness, later = 0 if is_urgent else NICENESS, sorted(packs, key=lambda pack: pack.objects)[:-1]
+            if window == WINDOW and is_worth_preparing(later):
+                names = [pack.name for pack in later]
+                await prepare_packs(still / "objects/pack", names, state.object_format, niceness)
+            said = await self._run(key, args, b"", COMBINE_MS, niceness, seen=still)
         return f"pack-{said.decode().strip()}"
 
     async def _pack_prepared(

@@ -28,8 +28,9 @@ def add_many(repository: Path) -> None:
     git("fast-import", "--quiet", git_dir=repository, stdin=blobs)
 
 
-async def combine_all(stores: Stores) -> None:
-    assert (await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))).packs_after == 1
+async def combine_all(stores: Stores, *, is_doubted: bool = False) -> None:
+    report = await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
+    assert (report.packs_after, bool(report.doubt)) == (1, is_doubted)
 
 
 def bitmaps(disk: GitTestDisk) -> list[Path]:
@@ -81,7 +82,7 @@ async def test_packs_are_combined_without_one_where_references_lead_to_what_is_g
         path.unlink()
     add_many(repository)
     before = objects(repository)
-    await combine_all(stores)
+    await combine_all(stores, is_doubted=True)
     assert (objects(repository), bitmaps(git_disk)) == (before, [])
 
 
