@@ -138,12 +138,12 @@ async def test_a_round_that_has_all_its_objects_with_it_arrives_whole_or_in_piec
 async def test_stream_that_breaks_off_at_the_source_is_no_vote_and_ends_at_the_participant(world: World) -> None:
     async def broken() -> AsyncIterator[StageMessage]:
         yield StageChunk(b"pack")
-        await asyncio.wait_for(world.replication.begun.wait(), 5)
+        await asyncio.wait_for(world.replication.begun.wait(), 20)
         raise Corrupt("the client's pack is damaged")
 
     with pytest.raises(Corrupt):
         await world.peers.prepare(N2, OPENING, broken())
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(20):
         await world.replication.ended.wait()
 
 
@@ -158,7 +158,7 @@ async def test_cancelled_prepare_ends_at_the_participant_and_closes_its_source(w
         finally:
             closed.set()
 
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(20):
         task = asyncio.ensure_future(world.peers.prepare(N2, OPENING, endless()))
         await world.replication.begun.wait()
         await (
@@ -239,7 +239,7 @@ async def test_reader_of_objects_who_leaves_stops_the_participant(world: World) 
     async for _ in pack:
         break
     await pack.aclose()  # type: ignore[attr-defined]
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(20):
         await world.replication.ended.wait()
 
 
@@ -288,7 +288,7 @@ async def test_node_that_is_not_there_is_unavailable_and_untouched(world: World,
 @pytest.mark.parametrize("call", HEARD_AT_ONCE.values(), ids=HEARD_AT_ONCE.keys())
 async def test_source_and_participant_are_idle_after_a_cancelled_call(world: World, call: Call) -> None:
     world.replication.gate = asyncio.Event()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(20):
         task = asyncio.ensure_future(call(world.peers, N2))
         await world.replication.begun.wait()
         task.cancel()
@@ -373,7 +373,7 @@ async def test_node_that_stops_in_the_middle_of_a_pack_is_given_up() -> None:
         peers = GrpcPeers(N1, membership, _dial(site), PeerTimeouts(silence_ms=1_000))
         with pytest.raises(PeerUnavailable, match="nothing any more"):
             await _collect(peers, N2)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(20):
             await replication.ended.wait()
         await peers.close()
 

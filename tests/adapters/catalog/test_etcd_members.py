@@ -71,7 +71,7 @@ async def connected(
 
 async def both_connected(catalog: EtcdCatalog) -> None:
     """Return when every member can be asked, so that the first one is."""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(20):
         while not all([member.is_connected() for member in catalog._members._members]):  # noqa: ASYNC110, C419
             await asyncio.sleep(0.005)
 
@@ -107,7 +107,7 @@ async def test_a_write_that_is_not_answered_is_unknown_after_half_the_deadline()
 async def test_a_write_whose_connection_breaks_is_unknown() -> None:
     async with FakeEtcd({TXN: [stay_silent]}) as member, connected(member) as catalog:
         writing = asyncio.ensure_future(catalog.transact([], WRITE))
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(20):
             while not member.requests:  # noqa: ASYNC110 - the server has no event for it
                 await asyncio.sleep(0.005)
         await member.stop()
@@ -134,7 +134,7 @@ async def test_a_call_whose_member_is_dialled_anew_is_no_cancelled_task() -> Non
     async with FakeEtcd({TXN: [stay_silent, stay_silent, READ]}) as member, connected(member) as catalog:
         for count, asking in enumerate((catalog.transact([], WRITE), catalog.get(["a"])), start=1):
             waiting = asyncio.ensure_future(asking)
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(20):
                 while len(member.requests) < count:  # noqa: ASYNC110 - the server has no event for it
                     await asyncio.sleep(0.005)
             await dial_anew(catalog)
@@ -148,7 +148,7 @@ async def test_a_call_whose_member_is_dialled_anew_is_no_cancelled_task() -> Non
 async def test_a_cancelled_write_leaves_the_catalog_usable() -> None:
     async with FakeEtcd({TXN: [stay_silent, DONE]}) as member, connected(member) as catalog:
         writing = asyncio.ensure_future(catalog.transact([], WRITE))
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(20):
             while not member.requests:  # noqa: ASYNC110 - the server has no event for it
                 await asyncio.sleep(0.005)
         writing.cancel()

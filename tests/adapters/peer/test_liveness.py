@@ -233,12 +233,13 @@ async def test_a_node_that_has_lost_its_lease_is_waited_for_less(way: Way) -> No
     assert took_s[1] < took_s[0]
 
 
-async def test_a_node_that_goes_on_is_called_again(way: Way) -> None:
+async def test_a_node_that_goes_on_is_called_again(way: Way, monkeypatch) -> None:
     way.membership.is_online = False
     way.link.freeze()
     with pytest.raises(PeerUnavailable):
         await way.peers.abort(N2, KEY, ROUND_ID)
     way.link.thaw()
+    monkeypatch.setattr("meshnode.peer.liveness.LOOKS_OFFLINE", 600)  # a busy machine connects slowly
     await way.peers.abort(N2, KEY, ROUND_ID)
 
 

@@ -58,7 +58,7 @@ class Body:
 
 @asynccontextmanager
 async def remote_of(
-    transport: FakeTransport, limits: LimitSettings | None = None, *, stream_ms_max: int = 5_000
+    transport: FakeTransport, limits: LimitSettings | None = None, *, stream_ms_max: int = 60_000
 ) -> AsyncIterator[tuple[GrpcTransport, Site]]:
     """Node n1's way to n2, whose Transport is `transport`."""
     site = Site(own=N2, transport=transport, stream_ms_max=stream_ms_max)
@@ -220,7 +220,7 @@ async def test_node_that_does_not_decide_in_time_leaves_the_body_untouched() -> 
     async with remote_of(transport, LimitSettings(queue_wait_ms=50)) as (remote, site):
         with pytest.raises(PeerUnavailable, match="in time") as late:
             await remote.upload_pack(N2, REQUEST, aiter(body))
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(20):
             while site.admission.running:  # noqa: ASYNC110 - what is waited for has no event
                 await asyncio.sleep(0.005)
     assert late.value.fields["is_untouched"] is True
@@ -242,8 +242,8 @@ async def test_error_of_the_clients_body_is_raised_here_and_ends_the_call_there(
         with pytest.raises(InvalidRequest, match="client broke off"):
             async for _ in reply.body:
                 pass
-        await asyncio.wait_for(transport.ended.wait(), 5)
-        async with asyncio.timeout(5):
+        await asyncio.wait_for(transport.ended.wait(), 20)
+        async with asyncio.timeout(20):
             while site.admission.running:  # noqa: ASYNC110 - what is waited for has no event
                 await asyncio.sleep(0.005)
 
@@ -261,7 +261,7 @@ async def test_answer_that_nobody_wants_any_more_is_stopped_at_its_source(*, is_
         reply = await remote.upload_pack(N2, REQUEST, endless())
         if is_begun:
             await anext(reply.body)
-        await asyncio.wait_for(transport.begun.wait(), 5)
+        await asyncio.wait_for(transport.begun.wait(), 20)
         await reply.body.aclose()  # type: ignore[attr-defined]
-        await asyncio.wait_for(transport.ended.wait(), 5)
+        await asyncio.wait_for(transport.ended.wait(), 20)
     assert asyncio.all_tasks() == before

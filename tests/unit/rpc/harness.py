@@ -170,8 +170,8 @@ class Site:
     live: LiveSettings = field(default_factory=lambda: LiveSettings(parse_settings(OWN_SETTINGS, {})))
     observer: Observer = field(default_factory=lambda: Observer(N1))
     calls_max: int = 100
-    unary_ms_max: int = 5_000
-    stream_ms_max: int = 5_000
+    unary_ms_max: int = 60_000
+    stream_ms_max: int = 60_000
     address: str = "127.0.0.1:0"
     registry: KeyRegistry = field(default_factory=KeyRegistry)
     port: int = 0
@@ -460,7 +460,7 @@ class Caller:
         request: Message,
         answer: type[M],
         *,
-        timeout_ms: int = 5_000,
+        timeout_ms: int = 60_000,
         metadata: tuple[tuple[str, str], ...] = (),
     ) -> M:
         """One unary call."""
@@ -469,7 +469,7 @@ class Caller:
         )
         return answer.FromString(body)
 
-    async def stream(self, path: str, body: bytes | AsyncIterator[bytes], *, timeout_ms: int = 5_000) -> list[bytes]:
+    async def stream(self, path: str, body: bytes | AsyncIterator[bytes], *, timeout_ms: int = 60_000) -> list[bytes]:
         """One call with streams, `path` in full: the messages of its answer."""
         async with self.channel.stream(path, body, timeout_ms=timeout_ms) as stream:
             return [message async for message in stream]

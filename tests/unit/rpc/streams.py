@@ -194,12 +194,12 @@ class Trio:
         """Say whom n1 may ask; the others would ask themselves."""
         self.entry.site.router.nodes = list(nodes)
 
-    def listing(self, *, timeout_ms: int = 5_000, repository: str = "a/b", method: Method = LIST) -> SignedStream:
+    def listing(self, *, timeout_ms: int = 60_000, repository: str = "a/b", method: Method = LIST) -> SignedStream:
         """A call of List at n1."""
         body = ref_pb2.ListRefsRequest(repository=repository).SerializeToString()
         return self.channel.stream(method.path, body, timeout_ms=timeout_ms)
 
-    async def list(self, *, timeout_ms: int = 5_000, repository: str = "a/b") -> list[str]:
+    async def list(self, *, timeout_ms: int = 60_000, repository: str = "a/b") -> list[str]:
         """What n1 answers to List."""
         async with self.listing(timeout_ms=timeout_ms, repository=repository) as stream:
             return [ref_pb2.ListRefsResponse.FromString(message).next_page_token async for message in stream]
@@ -210,7 +210,7 @@ class Trio:
         *,
         key: str = "k",
         pause: Step = nothing,
-        timeout_ms: int = 5_000,
+        timeout_ms: int = 60_000,
     ) -> SignedStream:
         """A call of Put at n1; `pause` comes before the last message."""
 

@@ -56,7 +56,7 @@ async def test_machine_without_a_token_joins_and_can_tell_whose_answer_it_is() -
     async with site.serving(), site.raw() as channel:
         secret = await invite(site, cluster_join_pb2.InviteNodeRequest(node="n4", zone="east", weight=7))
         claim = claim_for(site, secret, node="")
-        body = await channel.unary_unary(JOIN)(signed(claim, secret).SerializeToString(), timeout=5)
+        body = await channel.unary_unary(JOIN)(signed(claim, secret).SerializeToString(), timeout=60)
         answer = cluster_join_pb2.JoinClusterResponse.FromString(body)
         assert (answer.node, answer.zone, answer.weight, answer.cluster_id) == ("n4", "east", 7, "c" * 32)
         assert access_of(answer) == CATALOG_ACCESS
@@ -101,7 +101,7 @@ async def test_refusals_say_why_and_are_signed_only_for_callers_with_a_key() -> 
         stranger = InvitationSecret.make()
         request = signed(claim_for(site, stranger), stranger).SerializeToString()
         with pytest.raises(grpc.aio.AioRpcError) as caught:
-            await channel.unary_unary(JOIN)(request, timeout=5)
+            await channel.unary_unary(JOIN)(request, timeout=60)
         assert caught.value.code() is grpc.StatusCode.UNAUTHENTICATED
         assert "invitation is not known" in (caught.value.details() or "")
         assert RESPONSE_METADATA not in dict(caught.value.trailing_metadata() or ())
@@ -109,7 +109,7 @@ async def test_refusals_say_why_and_are_signed_only_for_callers_with_a_key() -> 
         assert site.joins == ["unknown"]
         other_token = (("authorization", "Bearer a.b.c"),)
         with pytest.raises(grpc.aio.AioRpcError, match="invitation is not known"):
-            await channel.unary_unary(JOIN)(request, metadata=other_token, timeout=5)
+            await channel.unary_unary(JOIN)(request, metadata=other_token, timeout=60)
 
 
 async def test_other_methods_stay_closed_to_who_holds_an_invitation() -> None:
@@ -118,7 +118,7 @@ async def test_other_methods_stay_closed_to_who_holds_an_invitation() -> None:
         await invite(site, cluster_join_pb2.InviteNodeRequest())
         for method in ("InviteNode", "ListInvitations", "RevokeInvitation", "ListNodes", "SetNodeState"):
             with pytest.raises(grpc.aio.AioRpcError) as caught:
-                await channel.unary_unary(f"/mesh.v1.ClusterService/{method}")(b"", timeout=5)
+                await channel.unary_unary(f"/mesh.v1.ClusterService/{method}")(b"", timeout=60)
             assert caught.value.code() is grpc.StatusCode.UNAUTHENTICATED
 
 

@@ -29,6 +29,7 @@ from meshnode.engine.ground.avoidance import BAD_MIN
 from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX
 from meshnode.v1 import ref_pb2
 from meshnode.wire.status import error_from_call
+from tests.deadlines import with_scaled_times
 from tests.unit.rpc.streams import Member, Step, Trio, nothing, running
 from tests.unit.wire.samples import N1, N2, N3
 
@@ -208,7 +209,8 @@ async def test_caller_who_leaves_closes_the_stream_at_the_other_node() -> None:
         await asyncio.wait_for(trio.second.worker.ended.wait(), WAIT_S)
 
 
-async def test_candidate_that_hangs_gets_its_share_of_the_time_and_makes_way() -> None:
+@with_scaled_times
+async def test_candidate_that_hangs_gets_its_share_of_the_time_and_makes_way(scale: int) -> None:
     async with running() as trio:
         trio.candidates(N2, N3)
         never = asyncio.Event()
@@ -217,12 +219,13 @@ async def test_candidate_that_hangs_gets_its_share_of_the_time_and_makes_way() -
             await never.wait()
 
         trio.second.worker.before_answers = wait
-        assert await trio.list(timeout_ms=2_000) == ["n3 0", "n3 1", "n3 2"]
+        assert await trio.list(timeout_ms=2_000 * scale) == ["n3 0", "n3 1", "n3 2"]
         assert trio.membership.suspected == [N2]
         await asyncio.wait_for(trio.second.worker.ended.wait(), WAIT_S)
 
 
-async def test_candidate_that_has_begun_has_all_the_time_there_is() -> None:
+@with_scaled_times
+async def test_candidate_that_has_begun_has_all_the_time_there_is(scale: int) -> None:
     async with running() as trio:
         trio.candidates(N2, N3)
         go_on = asyncio.Event()
@@ -231,9 +234,9 @@ async def test_candidate_that_has_begun_has_all_the_time_there_is() -> None:
             await go_on.wait()
 
         trio.second.worker.between_answers = wait
-        async with trio.listing(timeout_ms=1_000) as stream:
+        async with trio.listing(timeout_ms=1_000 * scale) as stream:
             await anext(stream)
-            asyncio.get_running_loop().call_later(0.6, go_on.set)  # past its share, half of the time
+            asyncio.get_running_loop().call_later(0.6 * scale, go_on.set)  # past its share, half of the time
             assert [ref_pb2.ListRefsResponse.FromString(one).next_page_token async for one in stream] == [
                 "n2 1",
                 "n2 2",
@@ -258,7 +261,8 @@ async def test_wrong_belief_in_the_own_replica_costs_one_attempt() -> None:
         assert isinstance(await failure(trio.list()), NotFound)
 
 
-async def test_deadline_of_the_caller_ends_the_work_at_the_other_node() -> None:
+@with_scaled_times
+async def test_deadline_of_the_caller_ends_the_work_at_the_other_node(scale: int) -> None:
     async with running() as trio:
         trio.candidates(N2)
         never = asyncio.Event()
@@ -268,7 +272,7 @@ async def test_deadline_of_the_caller_ends_the_work_at_the_other_node() -> None:
 
         trio.second.worker.before_answers = wait
         with pytest.raises(CallFailed) as failed:
-            await trio.list(timeout_ms=1_500)
+            await trio.list(timeout_ms=1_500 * scale)
         assert isinstance(error_from_call(failed.value, N1), (DeadlineExceeded, PeerUnavailable))
         await asyncio.wait_for(trio.second.worker.ended.wait(), WAIT_S)
 

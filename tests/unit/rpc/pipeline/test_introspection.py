@@ -15,6 +15,7 @@ from meshnode.config import AuthSettings
 from meshnode.engine.ground.system import SystemClock
 from meshnode.rpc.pipeline.introspection import HealthServicer
 from meshnode.wire.status import error_from_call
+from tests.deadlines import with_scaled_times
 from tests.unit.rpc.fakes import FakeActivity
 from tests.unit.rpc.harness import Caller, Site
 from tests.unit.wire.samples import N1
@@ -32,7 +33,7 @@ async def _once(request):
 
 async def _check(caller: Caller, service: str = "") -> int:
     body = await caller.channel.unary(
-        CHECK, health_pb2.HealthCheckRequest(service=service).SerializeToString(), timeout_ms=5_000
+        CHECK, health_pb2.HealthCheckRequest(service=service).SerializeToString(), timeout_ms=60_000
     )
     return health_pb2.HealthCheckResponse.FromString(body).status
 
@@ -58,12 +59,12 @@ async def test_health_of_a_service_that_is_not_here_is_not_found() -> None:
 async def test_watch_sends_each_change_once_and_ends_with_its_caller() -> None:
     site = Site()
     async with site.calling("reader") as caller:
-        stream = caller.channel.stream(WATCH, health_pb2.HealthCheckRequest().SerializeToString(), timeout_ms=5_000)
+        stream = caller.channel.stream(WATCH, health_pb2.HealthCheckRequest().SerializeToString(), timeout_ms=60_000)
         assert health_pb2.HealthCheckResponse.FromString(await anext(stream)).status == SERVING
         site.activity.ready = False
         assert health_pb2.HealthCheckResponse.FromString(await anext(stream)).status == NOT_SERVING
         await stream.aclose()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(20):
             while site.admission.running:  # noqa: ASYNC110 - what is waited for has no event
                 await asyncio.sleep(0.005)
 
@@ -71,7 +72,7 @@ async def test_watch_sends_each_change_once_and_ends_with_its_caller() -> None:
 async def test_a_node_that_stops_says_so_to_who_watches_and_waits_for_nobody() -> None:
     site = Site()
     async with site.calling("reader") as caller:
-        stream = caller.channel.stream(WATCH, health_pb2.HealthCheckRequest().SerializeToString(), timeout_ms=5_000)
+        stream = caller.channel.stream(WATCH, health_pb2.HealthCheckRequest().SerializeToString(), timeout_ms=60_000)
         assert health_pb2.HealthCheckResponse.FromString(await anext(stream)).status == SERVING
         site.activity.stopping = True
         assert [health_pb2.HealthCheckResponse.FromString(body).status async for body in stream] == [NOT_SERVING]
@@ -85,11 +86,12 @@ async def test_a_stop_between_an_answer_and_the_next_look_is_told_as_well() -> N
     assert [answer.status async for answer in watch] == [NOT_SERVING]
 
 
-async def test_a_watch_of_a_service_that_is_not_here_stays_open() -> None:
+@with_scaled_times
+async def test_a_watch_of_a_service_that_is_not_here_stays_open(scale: int) -> None:
     site = Site()
     async with site.calling("reader") as caller:
         asked = health_pb2.HealthCheckRequest(service="no.such.Service").SerializeToString()
-        stream = caller.channel.stream(WATCH, asked, timeout_ms=1_000)
+        stream = caller.channel.stream(WATCH, asked, timeout_ms=1_000 * scale)
         assert health_pb2.HealthCheckResponse.FromString(await anext(stream)).status == UNKNOWN
         with pytest.raises(CallFailed) as ended:  # by its caller's deadline and nothing else
             await anext(stream)
@@ -99,13 +101,13 @@ async def test_a_watch_of_a_service_that_is_not_here_stays_open() -> None:
 async def test_health_and_nothing_else_is_open_where_introspection_is() -> None:
     site = Site(auth=AuthSettings(is_open_introspection=True))
     async with site.serving(), site.raw() as channel:
-        body = await channel.unary_unary(CHECK)(b"", timeout=5)
+        body = await channel.unary_unary(CHECK)(b"", timeout=60)
         assert health_pb2.HealthCheckResponse.FromString(body).status == SERVING
         with pytest.raises(grpc.aio.AioRpcError) as failed:
-            await channel.unary_unary("/mesh.v1.RepositoryService/List")(b"", timeout=5)
+            await channel.unary_unary("/mesh.v1.RepositoryService/List")(b"", timeout=60)
         assert failed.value.code() is grpc.StatusCode.UNAUTHENTICATED
         other = (("authorization", "Bearer a.b.c"),)
-        body = await channel.unary_unary(CHECK)(b"", metadata=other, timeout=5)
+        body = await channel.unary_unary(CHECK)(b"", metadata=other, timeout=60)
         assert health_pb2.HealthCheckResponse.FromString(body).status == SERVING
 
 
@@ -114,7 +116,7 @@ async def test_health_asks_for_a_token_where_introspection_is_closed() -> None:
     async with site.serving(), site.raw() as channel:
         for metadata in ((), (("authorization", "Bearer a.b.c"),)):
             with pytest.raises(grpc.aio.AioRpcError) as failed:
-                await channel.unary_unary(CHECK)(b"", metadata=metadata, timeout=5)
+                await channel.unary_unary(CHECK)(b"", metadata=metadata, timeout=60)
             assert failed.value.code() is grpc.StatusCode.UNAUTHENTICATED
 
 

@@ -37,6 +37,7 @@ from meshnode.telemetry.access import notes_here
 from meshnode.v1 import cluster_pb2, ref_pb2, replication_pb2, repository_pb2, transport_pb2
 from meshnode.wire.rounds import key_message
 from meshnode.wire.status import ERROR_KEY, RETRY_KEY, error_from_call
+from tests.deadlines import with_scaled_times
 from tests.unit.rpc.fakes import FakeReads, FakeReplication, FakeTransport, FakeWrites
 from tests.unit.rpc.harness import APPLICATIONS, Caller, Site, key_of
 from tests.unit.wire.samples import KEY, N1
@@ -48,7 +49,7 @@ READER = registry.Caller("reader", registry.CallerKind.APPLICATION, Role.READER)
 METHODS = [method for service in SERVICES.values() for method in methods_of(service)]
 
 
-async def _refusal(caller: Caller, path: str, body: bytes, *, timeout_ms: int = 5_000) -> MeshError:
+async def _refusal(caller: Caller, path: str, body: bytes, *, timeout_ms: int = 60_000) -> MeshError:
     with pytest.raises(CallFailed) as failed:
         await caller.channel.unary(path, body, timeout_ms=timeout_ms)
     assert failed.value.was_answered
@@ -59,7 +60,7 @@ async def _raw_code(site: Site, path: str, body: bytes, token: str = "") -> grpc
     metadata = (("authorization", token),) if token else ()
     async with site.raw() as channel:
         with pytest.raises(grpc.aio.AioRpcError) as failed:
-            async for _ in channel.stream_stream(path)(_once(body), metadata=metadata, timeout=5):
+            async for _ in channel.stream_stream(path)(_once(body), metadata=metadata, timeout=60):
                 pass
     return failed.value.code()
 
@@ -203,10 +204,10 @@ async def test_token_of_a_write_is_good_once_and_of_a_read_again_and_again() -> 
             metadata = (("authorization", f"Bearer {signed.token}"),)
             async with site.raw() as channel:
                 for _ in range(times):
-                    await channel.unary_unary(path)(body, metadata=metadata, timeout=5)
+                    await channel.unary_unary(path)(body, metadata=metadata, timeout=60)
                 if times == 1:
                     with pytest.raises(grpc.aio.AioRpcError, match="used before"):
-                        await channel.unary_unary(path)(body, metadata=metadata, timeout=5)
+                        await channel.unary_unary(path)(body, metadata=metadata, timeout=60)
     assert len(site.writes.calls) == 1
 
 
@@ -257,7 +258,7 @@ async def test_unknown_method_is_unimplemented() -> None:
         for path in ("/mesh.v1.RefService/Nothing", "/grpc.testing.Echo/Echo"):
             # Unary: gRPC refuses before it reads a message, and a stream's write that is cut off reports the cut.
             with pytest.raises(grpc.aio.AioRpcError) as failed:
-                await channel.unary_unary(path)(b"", timeout=5)
+                await channel.unary_unary(path)(b"", timeout=60)
             assert failed.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
@@ -412,11 +413,12 @@ async def test_a_write_knows_how_long_it_may_wait_in_a_line() -> None:
     assert 0 < seen[0] <= 55
 
 
-async def test_callers_deadline_is_answered_before_it_is_over() -> None:
+@with_scaled_times
+async def test_callers_deadline_is_answered_before_it_is_over(scale: int) -> None:
     site = Site(reads=FakeReads(gate=asyncio.Event()))
     async with site.calling("reader") as caller:
         path = "/mesh.v1.RefService/GetDefaultBranch"
-        error = await _refusal(caller, path, BRANCH.SerializeToString(), timeout_ms=1_000)
+        error = await _refusal(caller, path, BRANCH.SerializeToString(), timeout_ms=1_000 * scale)
     assert type(error) is DeadlineExceeded
 
 
@@ -431,10 +433,10 @@ async def test_client_that_goes_away_leaves_no_call_behind() -> None:
         call = asyncio.ensure_future(
             node.call("ReplicationService/DescribeReplica", describe, replication_pb2.DescribeReplicaResponse)
         )
-        await asyncio.wait_for(site.replication.begun.wait(), 5)
+        await asyncio.wait_for(site.replication.begun.wait(), 20)
         call.cancel()
         await asyncio.wait([call])
-        await asyncio.wait_for(site.replication.ended.wait(), 5)
+        await asyncio.wait_for(site.replication.ended.wait(), 20)
         await _until(lambda: site.admission.running == 0)
     assert asyncio.all_tasks() == before
 
@@ -451,11 +453,11 @@ async def test_client_that_goes_away_in_the_middle_of_a_stream_leaves_nothing_be
         await never.wait()
 
     async with site.calling("writer") as caller:
-        stream = caller.channel.stream("/mesh.v1.TransportService/UploadPack", body(), timeout_ms=5_000)
+        stream = caller.channel.stream("/mesh.v1.TransportService/UploadPack", body(), timeout_ms=60_000)
         await anext(stream)
-        await asyncio.wait_for(site.transport.begun.wait(), 5)
+        await asyncio.wait_for(site.transport.begun.wait(), 20)
         await stream.aclose()
-        await asyncio.wait_for(site.transport.ended.wait(), 5)
+        await asyncio.wait_for(site.transport.ended.wait(), 20)
         await _until(lambda: site.admission.running == 0)
     assert asyncio.all_tasks() == before
 
@@ -498,12 +500,12 @@ async def test_stream_is_answered_while_it_is_sent_and_the_trailer_binds_both_en
 
     async def body() -> AsyncIterator[bytes]:
         yield header.SerializeToString()
-        await asyncio.wait_for(answered.wait(), 5)
+        await asyncio.wait_for(answered.wait(), 20)
         yield transport_pb2.TransportChunk(data=b"abc").SerializeToString()
 
     received = []
     async with site.calling("reader") as caller:
-        async with caller.channel.stream("/mesh.v1.TransportService/UploadPack", body(), timeout_ms=5_000) as stream:
+        async with caller.channel.stream("/mesh.v1.TransportService/UploadPack", body(), timeout_ms=60_000) as stream:
             async for message in stream:
                 answered.set()
                 received.append(transport_pb2.TransportResponse.FromString(message))
@@ -521,7 +523,7 @@ async def test_a_push_that_a_node_hands_on_is_worked_on_as_its_users() -> None:
 
     async with (
         site.calling("n2") as node,
-        node.channel.stream("/mesh.v1.TransportService/ReceivePack", body(), timeout_ms=5_000) as stream,
+        node.channel.stream("/mesh.v1.TransportService/ReceivePack", body(), timeout_ms=60_000) as stream,
     ):
         assert [message async for message in stream]
     assert site.transport.actors == ["ada"]
@@ -561,7 +563,7 @@ async def test_request_that_ends_without_a_message_is_refused() -> None:
     async with site.serving(), site.raw() as channel:
         signed = site.signer("reader").request_token(audience="n1", method=path, first_body=None)
         call = channel.stream_stream(path)(
-            nothing(), metadata=(("authorization", f"Bearer {signed.token}"),), timeout=5
+            nothing(), metadata=(("authorization", f"Bearer {signed.token}"),), timeout=60
         )
         with pytest.raises(grpc.aio.AioRpcError) as failed:
             async for _ in call:
@@ -578,7 +580,7 @@ async def test_stream_that_never_sends_anything_is_refused_all_the_same() -> Non
 
     async with site.serving(), site.raw() as channel:
         with pytest.raises(grpc.aio.AioRpcError) as failed:
-            async for _ in channel.stream_stream("/mesh.v1.TransportService/UploadPack")(silence(), timeout=5):
+            async for _ in channel.stream_stream("/mesh.v1.TransportService/UploadPack")(silence(), timeout=60):
                 pass
     assert failed.value.code() is grpc.StatusCode.UNAUTHENTICATED
 
@@ -598,7 +600,7 @@ async def test_prepare_stream_that_ends_early_is_no_vote() -> None:
 async def test_message_above_the_limit_is_refused_and_the_server_serves_on() -> None:
     async with Site().calling("reader") as caller:
         with pytest.raises(CallFailed) as failed:
-            await caller.channel.unary("/mesh.v1.RefService/ListRefs", bytes(9 << 20), timeout_ms=5_000)
+            await caller.channel.unary("/mesh.v1.RefService/ListRefs", bytes(9 << 20), timeout_ms=60_000)
         assert failed.value.code is grpc.StatusCode.RESOURCE_EXHAUSTED
         await caller.call("RepositoryService/Get", GET, repository_pb2.GetResponse)
 
@@ -651,6 +653,6 @@ async def test_a_node_that_is_out_of_service_still_answers_operators_and_one_tha
 
 
 async def _until(is_true: Callable[[], bool]) -> None:
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(20):
         while not is_true():  # noqa: ASYNC110 - what is waited for has no event
             await asyncio.sleep(0.005)

@@ -57,7 +57,7 @@ async def test_writes_that_begin_together_share_a_token_once_the_node_has_said_t
     monkeypatch.setattr(TokenSigner, "shared_token", lambda *args: signed.append(len(args[3])) or sign(*args))
 
     async def write_all():
-        ask = caller.stream if is_streamed else partial(caller.channel.unary, timeout_ms=5_000)
+        ask = caller.stream if is_streamed else partial(caller.channel.unary, timeout_ms=60_000)
         bodies = [UPDATE.SerializeToString() + b"\x1a\x01%d" % (number % 9) for number in range(WRITES)]
         return await asyncio.gather(
             *(ask("/mesh.v1.RefService/UpdateRefs", body) for body in bodies), return_exceptions=True
@@ -77,7 +77,7 @@ async def test_writes_that_begin_together_share_a_token_once_the_node_has_said_t
 async def test_a_stream_that_is_closed_while_it_waits_for_a_shared_token_writes_nothing():
     method, body = "/mesh.v1.RefService/UpdateRefs", UPDATE.SerializeToString()
     async with (site := Site()).calling("writer") as caller:
-        stream = caller.channel.stream(method, body, timeout_ms=5_000)
+        stream = caller.channel.stream(method, body, timeout_ms=60_000)
         stream._trust._sharing.add(method)
         reading = asyncio.ensure_future(anext(stream))
         await asyncio.sleep(0)

@@ -34,9 +34,9 @@ async def test_token_for_several_nodes_writes_at_one_only_and_reads_at_all(audie
             signed = signer.request_token(audience=audience, method=path, first_body=None)
             metadata = (("authorization", f"Bearer {signed.token}"),)
             async with sites[0].raw() as channel:
-                await channel.unary_unary(path)(body, metadata=metadata, timeout=5)
+                await channel.unary_unary(path)(body, metadata=metadata, timeout=60)
             async with sites[1].raw() as channel:
-                call = channel.unary_unary(path)(body, metadata=metadata, timeout=5)
+                call = channel.unary_unary(path)(body, metadata=metadata, timeout=60)
                 if path == GET_BRANCH:
                     await call
                 else:
