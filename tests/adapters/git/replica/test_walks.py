@@ -10,7 +10,6 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.replica import replica_reads
 from meshnode.telemetry.access import taking_notes
 from tests.adapters.git.process.test_command import shell
-from tests.adapters.git.processes import children
 from tests.adapters.git.replica.test_absent import filled
 from tests.contract.replica_fixtures import KEY, GitTestDisk, git_disk, source
 
@@ -51,17 +50,34 @@ async def test_callers_walk_by_turns(git_disk: GitTestDisk, monkeypatch: pytest.
     assert ended.index("ada") == 2
 
 
-async def test_walks_that_outlast_their_turns_do_not_pile_up(
-    git_disk: GitTestDisk, monkeypatch: pytest.MonkeyPatch
-) -> None:
+class HeldCommands(GitCommands):
+    """Starts no process until it is told to."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.go_on = asyncio.Event()
+        self.asked = 0
+
+    async def open(self, *arguments, **options):
+        self.asked += 1
+        await self.go_on.wait()
+        return await super().open(*arguments, **options)
+
+
+async def test_walks_that_outlast_their_turns_do_not_pile_up(git_disk: GitTestDisk, monkeypatch) -> None:
     await filled(git_disk)
     monkeypatch.setattr(replica_reads, "WALK_TURN_MS", 0)
     monkeypatch.setattr(replica_reads, "WALKS_MAX", 3)
-    reader, running = git_disk.open().reader, []
+    commands = git_disk.commands = HeldCommands()
+    reader, most = git_disk.open().reader, replica_reads.WALKS_MAX
     await reader.snapshot(KEY)
-    walks = asyncio.gather(*[reader.fsck(KEY) for _ in range(20)])
-    while not walks.done():
-        running.append(len(children()))
+    walks = asyncio.gather(*[reader.object_digest(KEY) for _ in range(most + 5)])
+    async with asyncio.timeout(20):
+        while commands.asked < most:  # noqa: ASYNC110 - what is waited for has no event
+            await asyncio.sleep(0)
+    for _ in range(100):
         await asyncio.sleep(0)
-    assert await walks == [[]] * 20
-    assert 0 < max(running) <= 3
+    begun = commands.asked
+    commands.go_on.set()
+    assert len(set(await walks)) == 1
+    assert begun == most
