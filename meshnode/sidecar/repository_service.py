@@ -12,6 +12,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.fsck import run_fsck
+from meshnode.git.process.walks import Walks
 from meshnode.ports import Clock, Consistency
 from meshnode.rpc.pipeline.call import Answer, Call
 from meshnode.rpc.pipeline.forward import Forwarder, Route
@@ -121,11 +122,15 @@ class ForeignChecks:
     def __init__(self, views: Views, commands: GitCommands) -> None:
         self._views = views
         self._commands = commands
+        self._walks = Walks()
 
     async def fsck(self, key: ReplicaKey) -> list[str]:
         """What `git fsck` has to complain about, one line each."""
         path = self._views.repository(key)
-        return await run_fsck(self._commands, path, ["--full"], quiet=("notice: ", "Checking "), deadline_ms=FSCK_MS)
+        async with self._walks.take():
+            return await run_fsck(
+                self._commands, path, ["--full"], quiet=("notice: ", "Checking "), deadline_ms=FSCK_MS
+            )
 
 
 def size_of(repository: Path) -> int:

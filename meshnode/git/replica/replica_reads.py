@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 import logging
 import os
-from collections.abc import AsyncIterator, Coroutine, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import Coroutine, Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,15 +15,14 @@ from typing import Any, Final
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import BEGINNING, Generation, RefName, RefsDigest, RefValue, symbolic_target
-from meshnode.base.turns import Turns
 from meshnode.config import PushSettings
-from meshnode.config.processors import PROCESSORS
 from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.names import find_names
 from meshnode.git.process.fsck import run_fsck
 from meshnode.git.process.queries import Queries
+from meshnode.git.process.walks import Walks
 from meshnode.git.replica.absent import absent_files
 from meshnode.git.replica.checksums import is_sound
 from meshnode.git.replica.derived_files import remove_damaged_derived_files
@@ -34,18 +33,11 @@ from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import Inspection, RefsSnapshot, ReplicaState, StoredPack
 from meshnode.presence import is_directory, paths_in
-from meshnode.telemetry.access import notes_here
 
 log = logging.getLogger("meshnode.git")
 
 _SLOW_MS: Final = 3_600_000
 """Time for a walk over all objects; git/git's 841,000 take 7 s to list and a minute to check."""
-WALKS_AT_ONCE: Final = max(2, PROCESSORS)
-"""Such walks that callers have asked for: more would end no sooner, and leave the node no time to keep its lease."""
-WALK_TURN_MS: Final = 10_000
-"""One that takes longer lets the next one begin."""
-WALKS_MAX: Final = 3 * WALKS_AT_ONCE
-"""However long they take: each has a git process with a large repository's worth of memory."""
 _READ_BYTES: Final = 1 << 20
 _PACKS_PER_PROCESS: Final = 100
 """Paths of one command line; far below what the system allows."""
@@ -61,8 +53,7 @@ class GitReplicaReader:
     def __init__(self, replicas: ReplicaFiles, push: PushSettings) -> None:
         self._replicas = replicas
         self._push = push
-        self._walks = Turns(at_once=WALKS_AT_ONCE, turn_ms=WALK_TURN_MS)
-        self._long_walks = Turns(at_once=WALKS_MAX, turn_ms=None)
+        self._walks = Walks()
 
     async def snapshot(self, key: ReplicaKey) -> RefsSnapshot:
         """The references of the applied generation. Raises RepositoryNotFound, ReplicaBehind, Corrupt."""
@@ -113,7 +104,7 @@ class GitReplicaReader:
         Where the settings let any object in, only damage counts, not what objects say.
         """
         quiet = _QUIET if self._push.is_fsck_objects else _ONLY_DAMAGE
-        async with self._turn(), AsyncExitStack() as held:
+        async with self._walks.take(), AsyncExitStack() as held:
             async with self._replicas.lock(key):
                 state = await self._replicas.load_locked(key)
                 if state is None:
@@ -228,14 +219,8 @@ class GitReplicaReader:
         refs = (snapshot or await self.snapshot(key)).refs
         await self._state(key)
         tips = await in_background(len(refs), _list_tips, refs)
-        async with self._turn():
+        async with self._walks.take():
             return await self._digest_from(key, tips)
-
-    @asynccontextmanager
-    async def _turn(self) -> AsyncIterator[None]:
-        actor = notes_here().actor
-        async with self._walks.take(None, actor), self._long_walks.take(None, actor):
-            yield
 
     async def _digest_from(self, key: ReplicaKey, tips: bytes) -> str:
         process = await self._replicas.commands.open(
