@@ -38,6 +38,8 @@ _STORED_DAMAGE = re.compile(
 """What git says only of objects that were here before, up to the node's paths. It calls a large one that differs a collision."""
 _UNREAD = re.compile(r"(?:could not|cannot|unable to) read (?:blob |tree )?['(]?[0-9a-f]{40}", re.IGNORECASE)
 """What git says of an object that it was led to and does not find."""
+_OBJECTS_PLACE = re.compile(r"(?<=[ '])/.{0,500}?/objects/")
+"""Where objects lie that a fork or a workshop borrows; no caller is told this node's paths."""
 _ENDED: Final = (signal.SIGKILL, signal.SIGTERM)
 """What a kernel without memory sends, and a service manager. A crash may come of damage: a bad sector ends git by SIGBUS."""
 _CHILD_ENDED = re.compile(rf"^error: \S+ died of signal ({signal.SIGKILL:d}|{signal.SIGTERM:d})$", re.MULTILINE)
@@ -93,14 +95,14 @@ def lacks_space(stderr: str) -> bool:
 def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError:
     """The error for a git process that could not do `what` ("serve the fetch") in the repository at `path`."""
     lines = [line for line in stderr.splitlines() if not line.startswith("hint:")]  # for whoever could set options
-    complaint = "\n".join(lines).strip()[-COMPLAINT_CHARS_MAX:].replace(str(path), "the repository")
+    told = "\n".join(lines).strip().replace(str(path), "the repository")
     if returncode < 0:
         crash = MeshError(f"git was killed before it could {what}", signal=-returncode)
         return hindrance_of("git", returncode, "") or crash
     own = _own_words("\n".join(lines)).strip()
     if _DAMAGE.search(own[-COMPLAINT_CHARS_MAX:].replace(str(path), "")) or _UNREAD.search(own):
-        return Corrupt(f"git could not {what}", complaint=complaint)
-    return InvalidRequest(f"git refused to {what}", complaint=complaint)
+        return Corrupt(f"git could not {what}", complaint=_OBJECTS_PLACE.sub("objects/", told)[-COMPLAINT_CHARS_MAX:])
+    return InvalidRequest(f"git refused to {what}", complaint=told[-COMPLAINT_CHARS_MAX:])
 
 
 def _own_words(stderr: str) -> str:
