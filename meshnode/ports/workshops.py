@@ -164,6 +164,10 @@ class Workshop(Protocol):
         """A thin pack of what `tip` reaches and `haves`, commits of the replica, do not."""
         ...
 
+    async def check_packed(self, tip: ObjectId, haves: Sequence[ObjectId]) -> None:
+        """Raises Corrupt where an object of that pack is damaged: those of the replica are copied into it unread."""
+        ...
+
 
 class Workshops(Protocol):
     """Workshops on this node's disk."""

@@ -36,6 +36,8 @@ from meshnode.engine.write.shared_rounds import NeedsGit, SharedRounds
 from meshnode.engine.write.stalls import STALLED_S_MAX, unless_stalled
 from meshnode.engine.write.writer import Draft, Request, Writer
 from meshnode.ports import (
+    GIT_REFUSED_PACK,
+    OBJECTS_MISSING,
     OBJECTS_UNREACHED,
     FilePart,
     OperationRequest,
@@ -231,12 +233,15 @@ class _Run:
                 return await delivery.share(shared, built, edits, draft, self._request, near=made.haves)
             if self.is_abandoned:
                 raise _Moved
-        async with aclosing(self._workshop.pack(made.new, _haves(made, base.snapshot))) as pack:  # type: ignore[type-var]
+        haves = _haves(made, base.snapshot)
+        async with aclosing(self._workshop.pack(made.new, haves)) as pack:  # type: ignore[type-var]
             try:
                 return await delivery.run(pack, edits, draft, self._request, shared=shared)
             except (InvalidRequest, RefConflict) as error:
                 if error.message == OBJECTS_UNREACHED:  # references led there when it was built
                     raise _Moved from error
+                if error.message.startswith((GIT_REFUSED_PACK, OBJECTS_MISSING)):
+                    await self._workshop.check_packed(made.new, haves)
                 raise
 
     async def _request(self) -> Request:

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from meshnode.base.background import both, in_background
-from meshnode.base.errors import InvalidRequest, Overloaded
+from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.build.tree_edits import DEPTH_MAX, File
@@ -30,6 +30,7 @@ from meshnode.ports import ConflictStage, MergeConflict, MergedTree, MergeNote, 
 MAILBOX_BYTES_MAX: Final = 256 << 20
 _FACTS: Final = ("Author", "Email", "Subject", "Date")
 _APPLIED: Final = frozenset({0, 1, 128})
+_UNREADABLE: Final = (b"failed to read", b"is corrupt")
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,8 +75,8 @@ class GitPatches:
         plain = done = await self._apply(patch, index)
         if plain.returncode != 0 and all(path.count(b"/") < DEPTH_MAX for path in paths):  # or it could not be removed
             done = await self._apply(patch, index, "--3way")
-        if done.returncode != 0 and await in_background(len(paths), _met_full_disk, plain.stderr + done.stderr, paths):
-            raise disk_full()
+        if done.returncode != 0:
+            await in_background(len(paths), _check_own_faults, plain.stderr + done.stderr, paths)
         listed = await self.workshop.git(["ls-files", "--stage", "-z"], what="list files", environment=index)
         after, conflicts = await in_background(len(paths) + len(before), _parse_index, listed.stdout)
         if done.returncode == 0:
@@ -170,9 +171,16 @@ def _refusal(patch: Patch, stderr: bytes) -> InvalidRequest:
     return InvalidRequest("the patch does not apply", patch=patch.number, complaint=words[-300:])
 
 
-def _met_full_disk(stderr: bytes, paths: set[bytes]) -> bool:
-    """Git quotes paths in more ways than are worth listing: it is not believed where one of them has the same words."""
-    return lacks_space(stderr.decode(errors="replace")) and not any(b"space left" in path for path in paths)
+def _check_own_faults(stderr: bytes, paths: set[bytes]) -> None:
+    """Raise where git failed for a full disk or a damaged replica, and not for the patch.
+
+    Git quotes paths in more ways than are worth listing: it is not believed where one of them has the same words.
+    """
+    if lacks_space(stderr.decode(errors="replace")) and not any(b"space left" in path for path in paths):
+        raise disk_full()
+    for words in _UNREADABLE:
+        if words in stderr and not any(words in path for path in paths):
+            raise Corrupt("the object of a file that a patch changes is missing or damaged")
 
 
 def _make_empty(path: Path) -> None:

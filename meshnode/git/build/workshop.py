@@ -72,6 +72,7 @@ REMOVALS_MAX: Final = 64
 CONFIG: Final = ("core.fsync=none", "core.bigFileThreshold=32m")
 _PACK: Final = ("pack-objects", "--revs", "--thin", "--stdout", "--delta-base-offset", "-q")
 _OK: Final = frozenset({0})
+_DIED: Final = 128
 _NOTHING: Final[Mapping[str, str]] = {}
 
 
@@ -277,11 +278,22 @@ class GitWorkshop:
             args, git_dir=directory, environment=PLAIN, deadline_ms=PACK_DEADLINE_MS, config=CONFIG
         )
         async with process:
-            process.feed("".join([f"{tip}\n", *(f"^{oid}\n" for oid in haves)]).encode())
+            process.feed(_format_range(tip, haves))
             while chunk := await process.read_bulk():
                 yield chunk
             if await process.wait() != 0:
                 raise failure_in("pack what was built", process.returncode or 0, process.stderr_tail, directory)
+
+    async def check_packed(self, tip: ObjectId, haves: Sequence[ObjectId]) -> None:
+        """Read and hash what `pack` has only copied. Raises Corrupt."""
+        done = await self.git(
+            ["rev-list", "--verify-objects", "--quiet", "--stdin"],
+            what="read what was built",
+            stdin=_format_range(tip, haves),
+            expected={0, _DIED},
+        )
+        if done.returncode:
+            raise Corrupt("an object that the operation takes from this node's replica is damaged")
 
     # ------------------------------------------------------------ for what is built on this
 
@@ -380,6 +392,10 @@ def failure_in(what: str, returncode: int, stderr: str, path: Path) -> MeshError
     if lacks_space(stderr):
         return disk_full()
     return failure_of(what, returncode, stderr, path)
+
+
+def _format_range(tip: ObjectId, haves: Sequence[ObjectId]) -> bytes:
+    return "".join([f"{tip}\n", *(f"^{oid}\n" for oid in haves)]).encode()
 
 
 def _remove(path: Path) -> None:

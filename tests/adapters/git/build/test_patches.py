@@ -163,7 +163,14 @@ async def test_a_path_too_deep_to_be_removed_is_not_checked_out(site: Site, tmp_
 
 
 @pytest.mark.parametrize(
-    "path", ["link/No space left on device", "No space left on device", f"../could not read {'a' * 40}"]
+    "path",
+    [
+        "link/No space left on device",
+        "No space left on device",
+        f"../could not read {'a' * 40}",
+        "link/failed to read",
+        "link/it is corrupt",
+    ],
 )
 async def test_a_path_says_nothing_of_the_disk(site: Site, tmp_path: Path, path: str) -> None:
     tree = tree_of(site, {b"link": ("120000", b"d"), b"No space left on device/file": ("100644", b"old\n")})
