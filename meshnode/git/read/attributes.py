@@ -43,7 +43,7 @@ _NAME_BYTES_MAX: Final = 0xFFF
 """Longest name whose length the index can count; of a longer one git looks for the end."""
 _MODES: Final = {EntryKind.FILE: 0o100644, EntryKind.EXECUTABLE: 0o100755, EntryKind.SYMLINK: 0o120000}
 
-Find = Callable[[Sequence[TreePath]], Awaitable[list[TreeEntry | None]]]
+Find = Callable[[Sequence[TreePath]], Awaitable[list[TreeEntry]]]
 
 
 async def read_attributes(
@@ -54,7 +54,7 @@ async def read_attributes(
         if not _NAME.match(name):
             raise InvalidRequest("not a name of an attribute", name=name[:200])
     asked = list(dict.fromkeys(paths))
-    files = [entry for entry in await find(_files_above(asked)) if entry is not None and entry.kind.is_blob]
+    files = [entry for entry in await find(attribute_files(asked)) if entry.kind.is_blob]
     wanted = list(dict.fromkeys(names))
     if not files and not any(name.startswith(_BUILTIN) for name in wanted) and not _has_own_attributes(queries, key):
         return [[Attribute(name, _UNSPECIFIED) for name in wanted] for _ in paths]
@@ -80,7 +80,8 @@ def _has_own_attributes(queries: Queries, key: ReplicaKey) -> bool:
         return is_there(f"{queries.path(key)}/info/attributes")
 
 
-def _files_above(paths: Sequence[TreePath]) -> list[TreePath]:
+def attribute_files(paths: Sequence[TreePath]) -> list[TreePath]:
+    """Where files may lie that give attributes to some paths. Raises as `directories_above`."""
     return [TreePath(above + b"/" + _FILE if above else _FILE) for above in directories_above(paths)]
 
 

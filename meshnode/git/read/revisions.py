@@ -21,6 +21,7 @@ from meshnode.base.paths import name_in
 from meshnode.core.default_branch import BRANCHES
 from meshnode.core.refs import find_names
 from meshnode.core.round import ReplicaKey
+from meshnode.git.read.lost_objects import check_paths
 from meshnode.ports import NOTHING_AHEAD, Ahead, BegunLookUp, ObjectInfo, ObjectKind, Objects, RefsSnapshot, TreeAhead
 
 REVISION_BYTES_MAX: Final = 4_096
@@ -77,12 +78,22 @@ class GitRevisions:
         if found is None:
             if oid is not None and not suffix and oid != base:
                 raise Corrupt("a reference leads to an object that is missing", revision=revision, oid=oid)
+            if suffix:
+                await self._check_missing(key, start, suffix)
             raise NotFound("unknown revision", revision=revision)
         result = peeled[0] if peeled else found
         if result is None or (kind is not None and result.kind is not kind):
             assert kind is not None
+            await check_paths(self._objects, key, found.oid)
             raise InvalidRequest(f"revision is not a {kind.value}", revision=revision, kind=found.kind.value)
         return result
+
+    async def _check_missing(self, key: ReplicaKey, start: str, suffix: str) -> None:
+        """Raises Corrupt where a suffix leads nowhere for want of an object behind its last commit."""
+        steps, _, path = suffix.partition(":")
+        (last,) = await self._objects.look_up(key, [start + steps.partition("^{")[0]])
+        if last is not None:
+            await check_paths(self._objects, key, last.oid, [path.encode(errors="surrogateescape")])
 
 
 def _asked(wanted: str, kind: ObjectKind | None, ahead: TreeAhead | None, *, has_path: bool) -> tuple[list[str], Ahead]:

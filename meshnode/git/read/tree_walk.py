@@ -14,15 +14,16 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
 from contextlib import aclosing
 from dataclasses import field
 from typing import Final, NoReturn
 
 from meshnode.base.errors import InvalidRequest, TooLarge
 from meshnode.base.ids import ObjectId
+from meshnode.base.paths import TreePath
 from meshnode.base.quick_dataclass import dataclass
-from meshnode.ports import EntryKind, KnownPart, KnownParts, TreeRun, WholePart
+from meshnode.ports import EntryKind, KnownPart, KnownParts, TreeEntry, TreeRun, WholePart
 
 PORTION_BYTES_MAX: Final = 4 << 20
 """Most bytes of trees that are read in one go, and that are kept for the rest of the walk."""
@@ -66,6 +67,20 @@ def parse_slice(data: bytes, offset: int, oid_bytes: int) -> tuple[list[Row], in
     if found is None or found.end() == offset:
         raise InvalidRequest("malformed tree object", offset=offset)
     return _ROWS[oid_bytes].findall(data, offset, found.end()), found.end()
+
+
+async def find_entries(data: bytes, names: Collection[bytes], prefix: bytes, oid_bytes: int) -> list[TreeEntry]:
+    """The entries of a tree with these names; of several with one name the first, as git takes it. Raises as `parse_slice`."""
+    found: dict[bytes, TreeEntry] = {}
+    offset = 0
+    while len(found) < len(names) and offset < len(data):
+        rows, offset = parse_slice(data, offset, oid_bytes)
+        for mode, name, oid in rows:
+            if name in names and name not in found:
+                found[name] = TreeEntry(TreePath(prefix + name), int(mode, 8), ObjectId(oid.hex()))
+        if offset < len(data):
+            await asyncio.sleep(0)
+    return list(found.values())
 
 
 class IsDirectory(dict[bytes, bool]):

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from functools import partial
 from typing import Final, NoReturn
 
@@ -21,9 +21,10 @@ from meshnode.base.paths import ROOT, TreePath, name_in
 from meshnode.core.round import ReplicaKey
 from meshnode.git.process.object_batch import BATCH_MAX
 from meshnode.git.process.queries import Queries
-from meshnode.git.read.attributes import read_attributes
+from meshnode.git.read.attributes import attribute_files, read_attributes
 from meshnode.git.read.lfs import POINTER_BYTES_MAX, parse_lfs_pointer
-from meshnode.git.read.tree_walk import PORTION_BYTES_MAX, SLICE, TreeWalk, parse_slice
+from meshnode.git.read.lost_objects import check_paths
+from meshnode.git.read.tree_walk import PORTION_BYTES_MAX, SLICE, TreeWalk, find_entries
 from meshnode.ports import (
     Attribute,
     EntryKind,
@@ -103,6 +104,7 @@ class GitTrees:
         if len(paths) > SLICE:
             await asyncio.sleep(0)
         parents = list(wanted)
+        absent: list[bytes] = []
         position = 0
         async with aclosing(self.trees(key, [name_in(tree, parent) if parent else tree for parent in parents])) as all_:
             async for data in all_:
@@ -110,10 +112,14 @@ class GitTrees:
                 position += 1
                 if position % PARENTS_A_TURN == 0:
                     await asyncio.sleep(0)
-                if data is not None:
-                    prefix = parent + b"/" if parent else b""
-                    for entry in await _named(data, wanted[parent], prefix, len(tree) // 2):
-                        found.setdefault(entry.path, entry)
+                if data is None:
+                    absent.append(parent)
+                    continue
+                prefix = parent + b"/" if parent else b""
+                for entry in await find_entries(data, wanted[parent], prefix, len(tree) // 2):
+                    found.setdefault(entry.path, entry)
+        if absent:
+            await check_paths(self._objects, key, tree, absent)
         return [found.get(path) for path in paths]
 
     async def describe(self, key: ReplicaKey, entries: Sequence[TreeEntry], *, lfs: bool) -> list[TreeEntry]:
@@ -170,7 +176,19 @@ class GitTrees:
         Raises:
             InvalidRequest: not a name of an attribute (field `name`).
         """
-        return await read_attributes(self._queries, partial(self.find, key, tree), key, paths, names)
+
+        async def find(files: Sequence[TreePath]) -> list[TreeEntry]:
+            """Git takes a file of attributes that is missing for an empty one; `describe` does not."""
+            return await self.describe(key, [*filter(None, await self.find(key, tree, files))], lfs=False)
+
+        return await read_attributes(self._queries, find, key, paths, names)
+
+    async def check_kept(self, key: ReplicaKey, treeish: ObjectId, paths: Sequence[TreePath]) -> None:
+        """Raises Corrupt where what a tree has at some paths is lost, or a file that gives them attributes."""
+        files: list[TreePath] = []
+        with suppress(TooLarge):
+            files = attribute_files(paths)
+        await check_paths(self._objects, key, treeish, [*paths, *files])
 
     async def refuse(self, key: ReplicaKey, oid: ObjectId) -> NoReturn:
         """Say what is wrong with a directory that could not be read."""
@@ -230,17 +248,3 @@ class _IsBlob(dict[bytes, bool]):
     def __missing__(self, mode: bytes) -> bool:
         result = self[mode] = EntryKind.of(int(mode, 8)).is_blob
         return result
-
-
-async def _named(data: bytes, names: set[bytes], prefix: bytes, oid_bytes: int) -> list[TreeEntry]:
-    """The entries of a tree with these names; of several with one name the first, as git takes it."""
-    found: dict[bytes, TreeEntry] = {}
-    offset = 0
-    while len(found) < len(names) and offset < len(data):
-        rows, offset = parse_slice(data, offset, oid_bytes)
-        for mode, name, oid in rows:
-            if name in names and name not in found:
-                found[name] = TreeEntry(TreePath(prefix + name), int(mode, 8), ObjectId(oid.hex()))
-        if offset < len(data):
-            await asyncio.sleep(0)
-    return list(found.values())

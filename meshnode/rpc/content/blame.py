@@ -150,8 +150,9 @@ class BlameAnswers:
         root = (await read.resolve(commit, ObjectKind.TREE)).oid
         entry = await self._entry(read, commit, root, path)
         (raw,) = await self._sources.objects.read(read.key, [entry.oid], bytes_max=IGNORE_FILE_BYTES_MAX)
-        data = b"" if raw is None else raw.data
-        lines = (_COMMENT.sub(b"", line).strip() for line in data.split(b"\n"))
+        if raw is None:
+            raise Corrupt("a file's object is missing", oid=entry.oid)
+        lines = (_COMMENT.sub(b"", line).strip() for line in raw.data.split(b"\n"))
         listed = [line.decode("ascii", errors="replace") for line in lines if line]
         wrong = next(
             (oid for oid in listed if len(oid) != len(commit) or not set(oid) <= set("0123456789abcdef")), None

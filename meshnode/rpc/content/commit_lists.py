@@ -55,6 +55,7 @@ class CommitLists:
             selection = selection_of(request.selection, start.include, start.exclude)
 
             async def make() -> bytes:
+                await read.check_excluded(selection.exclude)
                 oids = await self._walks.find(
                     read.key, selection, order=order, is_reversed=request.reverse, skip=start.skip, limit=size + 1
                 )
@@ -97,6 +98,7 @@ class CommitLists:
             selection = selection_of(request.selection, *await resolve_ends(read, request.selection))
 
             async def make() -> commit_pb2.CountCommitsResponse:
+                await read.check_excluded(selection.exclude)
                 count = await self._walks.count(read.key, selection, limit=limit + 1 if limit else 0)
                 is_more = 0 < limit < count
                 return commit_pb2.CountCommitsResponse(count=limit if is_more else count, truncated=is_more)

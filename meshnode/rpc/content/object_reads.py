@@ -136,6 +136,11 @@ class ObjectRead:
         if any(one is None for one in found):
             await self.source.reads.check_files(self.key)
 
+    async def check_excluded(self, ends: Iterable[ObjectId | None]) -> None:
+        """For a walk that leaves out what `ends` lead to: git stops there, silently, at a missing commit. Raises as `check_misses`."""
+        if any(ends):
+            await self.source.reads.check_files(self.key)
+
     async def cached(self, question: Hashable, make: Callable[[], Awaitable[Message | bytes]]) -> bytes:
         """The answer to a question that names objects by id only, from memory where it was asked before."""
 

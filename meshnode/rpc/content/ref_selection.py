@@ -98,6 +98,7 @@ class RefSelections:
         held = await in_background(len(names), _held, read.view.snapshot, names)
         commits = await self._tags.targets(read.key, [*filter(None, held)])
         passing = set(commits.values())
+        await read.check_excluded([query.merged_into, query.not_merged_into])
         if query.merged_into is not None:
             passing = await self._ancestry.merged(read.key, query.merged_into, passing)
         if query.not_merged_into is not None:

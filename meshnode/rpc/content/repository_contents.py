@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any, Final, Protocol
 
 from meshnode.base.background import compute, in_background
-from meshnode.base.errors import InvalidRequest, NotFound
+from meshnode.base.errors import Corrupt, InvalidRequest, NotFound
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, is_zero, parse_object_id, symbolic_target
 from meshnode.base.iterators import closing
 from meshnode.base.paths import TreePath, name_in, parse_tree_path, shown
@@ -153,7 +153,9 @@ class RepositoryContents:
         if path is None:
             return pb.FindLicenseResponse()
         (info,) = await self.objects.look_up(read.key, [name_in(tree, path)])
-        if info is None or info.kind is not ObjectKind.BLOB or info.size > TEXT_BYTES_MAX:
+        if info is None:
+            raise Corrupt("a file's object is missing", path=shown(path))
+        if info.kind is not ObjectKind.BLOB or info.size > TEXT_BYTES_MAX:
             return pb.FindLicenseResponse(path=path)
         (found,) = await self.objects.read(read.key, [info.oid], bytes_max=TEXT_BYTES_MAX)
         text = b"" if found is None else found.data
@@ -193,6 +195,7 @@ class RepositoryContents:
         paths = _checked_paths(request.paths)
         async with self.object_reads.open(request.name, request.consistency) as read:
             treeish = await _treeish(read, request.revision)
+            await self.trees.check_kept(read.key, treeish.oid, paths)
             await self._check_exist(read, treeish.oid, paths)
             chunks = self.contents.archive(read.key, treeish.oid, archive_format, prefix, paths)
             async with closing(chunks):
