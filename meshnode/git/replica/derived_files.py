@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.git.disk import durable
+from meshnode.git.disk.checksums import is_sound
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
 from meshnode.git.disk.names import find_names
-from meshnode.git.replica.checksums import is_sound
 from meshnode.git.replica.pack_directory import graph_of
 
 _DERIVED: Final = (

@@ -15,10 +15,11 @@ from meshnode.base.errors import Corrupt
 from meshnode.base.ids import parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
+from meshnode.git.disk.checksums import is_sound
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.names import find_names
-from meshnode.git.replica.checksums import is_sound
-from meshnode.git.replica.frozen import SHARED, shared_objects
+from meshnode.git.disk.object_stores import shared_objects
+from meshnode.git.replica.frozen import SHARED
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import ReplicaState
 

@@ -20,14 +20,12 @@ from typing import Final
 from meshnode.base.ids import HEAD, RefName, RefValue, symbolic, symbolic_target
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import on_disk, remove_tree, write_new
-from meshnode.git.disk.layout import alternates_of, write_skeleton
+from meshnode.git.disk.layout import write_skeleton
+from meshnode.git.disk.object_stores import shared_objects
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import ReplicaState
-from meshnode.presence import is_directory
 
 SHARED: Final = "shared"
-SHARED_MAX: Final = 64
-"""Object directories; forks of forks are flat (`Layout.alternate_lines`), and each may lead to copies that were set aside."""
 _UNBORN: Final = RefName("refs/heads/main")
 """Stands for the branch that HEAD names where it names none: git wants to see one."""
 
@@ -67,18 +65,6 @@ def _freeze(git_dir: Path, path: Path, object_format: str, refs: Mapping[RefName
     target = symbolic_target(head)
     durable.unlink(path / HEAD)  # the skeleton's
     write_new(path / HEAD, f"{head}\n".encode() if target is None else f"ref: {target}\n".encode())
-
-
-def shared_objects(git_dir: Path) -> dict[str, Path]:
-    """Object directories of others that the replica reads, those that they share in turn included, by their lenders."""
-    found: dict[str, Path] = {}
-    waiting = [git_dir]
-    while waiting and len(found) < SHARED_MAX:
-        for objects in alternates_of(waiting.pop()):
-            if objects.parent.name not in found and is_directory(objects):
-                found[objects.parent.name] = objects
-                waiting.append(objects.parent)
-    return found
 
 
 def _link_objects(objects: Path, place: Path) -> None:

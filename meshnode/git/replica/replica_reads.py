@@ -6,7 +6,7 @@ import hashlib
 import logging
 import os
 from collections.abc import Coroutine, Mapping, Sequence
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -18,16 +18,17 @@ from meshnode.base.ids import BEGINNING, Generation, RefName, RefsDigest, RefVal
 from meshnode.config import PushSettings
 from meshnode.core.refs import digest_of
 from meshnode.core.round import ReplicaKey, Round
+from meshnode.git.disk.checksums import is_sound
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.names import find_names
+from meshnode.git.disk.object_stores import find_packs
 from meshnode.git.process.fsck import run_fsck
 from meshnode.git.process.queries import Queries
 from meshnode.git.process.walks import Walks
 from meshnode.git.replica.absent import absent_files
-from meshnode.git.replica.checksums import is_sound
 from meshnode.git.replica.derived_files import remove_damaged_derived_files
 from meshnode.git.replica.former_lenders import leave_out_damaged
-from meshnode.git.replica.frozen import frozen, shared_objects
+from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.lost_commits import has_lost_commits
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
@@ -138,7 +139,11 @@ class GitReplicaReader:
         """Its own packs and those that it borrows. Raises Corrupt."""
         if (state := await self._replicas.load_state(key)) is None:
             return ()
-        return await on_disk(_stored_packs, self._replicas.layout.repository(key), state.object_format)
+        packs = await on_disk(find_packs, self._replicas.layout.repository(key))
+        return [
+            StoredPack(path=str(path), inode=found.st_ino, size_bytes=found.st_size, object_format=state.object_format)
+            for path, found in packs.items()
+        ]
 
     async def is_pack_sound(self, pack: StoredPack) -> bool:
         """Whether a pack has its checksum, or is gone."""
@@ -265,20 +270,6 @@ def _list_tips(refs: Mapping[RefName, RefValue]) -> bytes:
 def _sum_of(lines: bytes) -> int:
     sha256 = hashlib.sha256
     return sum(int.from_bytes(sha256(line).digest(), "big") for line in lines.split(b"\n") if line)
-
-
-def _stored_packs(git_dir: Path, object_format: str) -> list[StoredPack]:
-    packs = []
-    for objects in (git_dir / "objects", *shared_objects(git_dir).values()):
-        for path in find_names(objects / "pack", ["pack-*.pack"]):
-            with suppress(FileNotFoundError):
-                found = path.stat()
-                packs.append(
-                    StoredPack(
-                        path=str(path), inode=found.st_ino, size_bytes=found.st_size, object_format=object_format
-                    )
-                )
-    return packs
 
 
 def _tree_bytes(path: Path) -> int:

@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
-from meshnode.git.replica import checksums
-from meshnode.git.replica.checksums import is_sound
+from meshnode.git.disk import checksums
+from meshnode.git.disk.checksums import is_sound
 
 CONTENT = Random(1).randbytes(1_500_000) + bytes(3 << 20)
 """Several chunks, of which one inflates to more than a chunk."""
