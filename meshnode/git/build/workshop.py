@@ -38,8 +38,8 @@ from meshnode.git.build.tree_edits import TreeEdits
 from meshnode.git.disk.files import disk_errors, disk_full, on_disk, remove_tree
 from meshnode.git.disk.layout import alternates_of, write_skeleton
 from meshnode.git.process.command import WORKING_DIRECTORY, Completed, GitCommands
-from meshnode.git.process.failure import failure_of, has_unread, lacks_space
-from meshnode.git.process.queries import PLAIN
+from meshnode.git.process.failure import failure_of, has_met_damage, has_unread, lacks_space
+from meshnode.git.process.queries import PLAIN, VERIFY_OBJECTS
 from meshnode.git.replica.applied_objects import read_applied
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS
 from meshnode.git.replica.journal import HASH_BYTES
@@ -287,12 +287,12 @@ class GitWorkshop:
     async def check_packed(self, tip: ObjectId, haves: Sequence[ObjectId]) -> None:
         """Read and hash what `pack` has only copied. Raises Corrupt."""
         done = await self.git(
-            ["rev-list", "--verify-objects", "--quiet", "--stdin"],
+            VERIFY_OBJECTS,
             what="read what was built",
             stdin=_format_range(tip, haves),
             expected={0, _DIED},
         )
-        if done.returncode:
+        if done.returncode or has_met_damage(done.stderr.decode(errors="replace")):
             raise Corrupt("an object that the operation takes from this node's replica is damaged")
 
     # ------------------------------------------------------------ for what is built on this

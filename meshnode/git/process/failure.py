@@ -38,6 +38,7 @@ _STORED_DAMAGE = re.compile(
 """What git says only of objects that were here before, up to the node's paths. It calls a large one that differs a collision."""
 _UNREAD = re.compile(r"(?:could not|cannot|unable to) read (?:blob |tree )?['(]?[0-9a-f]{40}", re.IGNORECASE)
 """What git says of an object that it was led to and does not find."""
+_UNVERIFIED = re.compile(r"^error: (?:hash mismatch|inflate|failed to|unknown object type)", re.MULTILINE)
 _OBJECTS_PLACE = re.compile(r"(?<=[ '])/.{0,500}?/objects/")
 """Where objects lie that a fork or a workshop borrows; no caller is told this node's paths."""
 _ENDED: Final = (signal.SIGKILL, signal.SIGTERM)
@@ -79,6 +80,11 @@ def hindrance_of(command: str, returncode: int, stderr: str) -> Hindered | None:
 def has_unread(stderr: str) -> bool:
     """Whether git missed an object on its way, however it ended: some commands go on as if nothing had led to it."""
     return any(line.startswith("error: ") and _UNREAD.search(line) for line in _own_words(stderr).splitlines())
+
+
+def has_met_damage(stderr: str) -> bool:
+    """Whether git, told to verify objects, met a damaged one. It ends with 0 after a wrong hash, and where it found a second copy."""
+    return has_unread(stderr) or bool(_UNVERIFIED.search(stderr))
 
 
 def stored_damage(stderr: str) -> Corrupt | None:

@@ -7,7 +7,7 @@ cancelled or closes the stream, git is killed.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from types import MappingProxyType
@@ -31,6 +31,8 @@ PLAIN: Final[Mapping[str, str]] = MappingProxyType(
 this machine's attributes are not the repository's."""
 FROM_OBJECTS_ALONE: Final = ("core.commitGraph=false", "pack.useBitmaps=false")
 """For packs that become copies of a repository: by a damaged commit graph or bitmap git leaves objects out, and says nothing."""
+VERIFY_OBJECTS: Final = ("rev-list", "--verify-objects", "--quiet", "--stdin")
+"""Reads what its input leads to, and hashes the files among it; `failure.has_met_damage` tells the verdict."""
 CHUNK_BYTES: Final = 256 << 10
 _OK: Final = frozenset({0})
 _NOTHING: Final[Mapping[str, str]] = MappingProxyType({})
@@ -96,11 +98,12 @@ class Queries:
         environment: Mapping[str, str] = _NOTHING,
         niceness: int = 0,
         is_bulk: bool = False,
+        is_failure: Callable[[str], bool] = has_unread,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """The output in chunks of at most 256 KiB, of a process that runs from here on.
 
         `niceness` (0 to 19): it stands back that far where it takes longer than usual (`git/process/priority.py`).
-        `is_bulk`: few chunks matter more than early ones.
+        `is_bulk`: few chunks matter more than early ones. `is_failure` judges git's complaints, whatever its exit code.
         A failure comes after what git wrote before it. Raises as `run`.
         """
         path = self._layout.repository(key)
@@ -118,7 +121,7 @@ class Queries:
             while chunk := await (process.read_bulk if is_bulk else process.read)(CHUNK_BYTES):
                 yield chunk
             returncode = await process.wait()
-            if returncode not in expected or has_unread(process.stderr_tail):
+            if returncode not in expected or is_failure(process.stderr_tail):
                 raise failure_of(what, returncode, process.stderr_tail, path)
 
         async with process, aclosing(chunks()) as output:

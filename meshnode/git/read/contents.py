@@ -20,6 +20,7 @@ from meshnode.base.paths import TreePath
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
 from meshnode.git.process.queries import FROM_OBJECTS_ALONE, Queries
+from meshnode.git.read.bundled_objects import check_bundled
 from meshnode.git.read.grep_output import GrepOutput
 from meshnode.git.read.lone_pack import open_lone_pack, read_pack
 from meshnode.ports import ArchiveFormat, ContentMatch, ContentSearch, ObjectCounts, TreeFile
@@ -61,12 +62,14 @@ class GitContents:
         *,
         needed: Collection[ObjectId] | None = None,
         is_everything: bool = False,
+        is_checked: bool = True,
         niceness: int = 0,
     ) -> AsyncGenerator[bytes, None]:
         """A bundle of `references`, which exist, without what is reachable from `known`, which exist too.
 
         With `is_everything` it may have objects that `references` do not lead to: then it is made quickly where the replica has one pack.
         It names `needed` as what its reader must have; None: all that are known. Stock git takes nothing but commits there.
+        Unless it `is_checked` it may have rotten objects: that is for a reader who indexes it at once.
         """
         needed = known if needed is None else needed
         yield await in_background(len(references), bundle_header, references, needed, object_format)
@@ -77,6 +80,8 @@ class GitContents:
                     yield chunk
             return
         wanted = await in_background(len(references), _wanted, references, known)
+        if is_checked:
+            await check_bundled(self._queries, key, wanted, object_format, is_part=bool(known), niceness=niceness)
         chunks = self._queries.stream(
             key,
             ["pack-objects", "--revs", "--thin", "--stdout", "--delta-base-offset", "-q"],

@@ -143,7 +143,9 @@ class Copier:
     ) -> AsyncIterator[repository_pb2.CreateFromBundleRequest]:
         yield repository_pb2.CreateFromBundleRequest(header=header)
         references = sorted(content.objects.items())
-        async with aclosing(self._contents.bundle(view.key, references, (), view.object_format)) as chunks:
+        async with aclosing(
+            self._contents.bundle(view.key, references, (), view.object_format, is_checked=False)
+        ) as chunks:
             waiting = bytearray()  # a message costs both ends about the same, however short it is
             async for chunk in chunks:
                 await self._pace(len(chunk))
@@ -189,7 +191,9 @@ class Copier:
         tips = list(dict.fromkeys(there.values()))
         infos = await self._objects.look_up(view.key, tips)
         known = [ObjectId(tip) for tip, info in zip(tips, infos, strict=True) if info is not None]
-        async with aclosing(self._contents.bundle(view.key, new, known, view.object_format)) as chunks:
+        async with aclosing(
+            self._contents.bundle(view.key, new, known, view.object_format, is_checked=False)
+        ) as chunks:
             await anext(chunks)  # the bundle's own header
             async for chunk in chunks:
                 await self._pace(len(chunk))
