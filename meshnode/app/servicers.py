@@ -124,6 +124,8 @@ def make_servicers(parts: NodeParts) -> dict[str, object]:
 def _make_backups(parts: NodeParts, git_api: GitApi) -> BackupServicer:
     engine = parts.engine
     return BackupServicer(
+        activity=engine.activity,
+        clock=parts.clock,
         throttle=BackupThrottle(clock=parts.clock, activity=engine.activity, settings=parts.config.backup),
         listing=RepositoryListing(catalog=engine.world.catalog, membership=engine.membership),
         object_reads=git_api.object_reads,

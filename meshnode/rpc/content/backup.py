@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import Any, Final
+from dataclasses import field
+from typing import Any, Final, NamedTuple
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import InvalidRequest, MeshError
+from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
 from meshnode.base.ids import (
     HEAD,
     NodeId,
@@ -24,11 +25,14 @@ from meshnode.base.ids import (
     symbolic_target,
 )
 from meshnode.base.iterators import closing
+from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.core.round import ReplicaKey
+from meshnode.engine.ground.activity import Copy, NodeActivity
 from meshnode.engine.orders.backup_throttle import BackupThrottle
 from meshnode.engine.orders.repository_listing import WORK, ListedRepository, RepositoryListing
 from meshnode.git.read.contents import GitContents
-from meshnode.ports import Consistency, ObjectKind, Objects, RefsSnapshot, Router
+from meshnode.ports import Clock, Consistency, ObjectKind, Objects, RefsSnapshot, Router
 from meshnode.rpc.content.object_reads import ObjectReads
 from meshnode.rpc.pipeline.call import Answer, Call, first_message
 from meshnode.rpc.pipeline.forward import Route
@@ -40,7 +44,16 @@ from meshnode.wire.transport import CHUNK_BYTES_MAX
 
 KNOWN_MAX: Final = 10_000
 NICENESS: Final = 10
+DAMAGED_MS: Final = 600_000
+"""How long a copy that was found damaged gives no bundle, unless it is replaced: the next attempt may take minutes to fail too."""
+DAMAGED_MAX: Final = 1_000
 _BY_NAME: Final = Route("repository")
+
+
+class _Damage(NamedTuple):
+    copy: Copy
+    until_ms: int
+    reason: str
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -54,6 +67,10 @@ class BackupServicer:
     throttle: BackupThrottle
     streams: StreamForwarder
     """Asks the node that leads writes last: `FollowersFirst`."""
+    clock: Clock
+    activity: NodeActivity
+    _damaged: LruCache[ReplicaKey, _Damage] = field(default_factory=lambda: LruCache(DAMAGED_MAX), init=False)
+    """Copies that are refused at once: only before its first message does a read go on to another replica."""
 
     async def list_repository_states(
         self, requests: AsyncIterator[pb.ListRepositoryStatesRequest], _: Call
@@ -77,10 +94,15 @@ class BackupServicer:
         if len(request.known_oids) > KNOWN_MAX:
             raise InvalidRequest("too many known objects", most=KNOWN_MAX)
         async with self.object_reads.open(request.repository, request.consistency) as read:
+            copy, found = self.activity.copy_of(read.key), self._damaged.get(read.key)
+            if found is not None and not found.copy.is_gone and self.clock.monotonic_ms() < found.until_ms:
+                raise Corrupt(found.reason)
             snapshot = read.view.snapshot
             oids = [parse_object_id(oid, object_format=snapshot.object_format) for oid in request.known_oids]
             infos = await self.objects.look_up(read.key, [oid for oid in oids if not is_zero(oid)]) if oids else []
             known = [info for info in infos if info is not None]
+            if not known:  # a lone pack is taken for all that there is
+                await self.object_reads.reads.check_files(read.key)
             yield pb.ReadRepositoryResponse(
                 position=read.position,
                 head=symbolic_target(snapshot.refs.get(HEAD, RefValue(""))) or "",
@@ -98,10 +120,14 @@ class BackupServicer:
                 is_everything=True,
                 niceness=NICENESS,
             )
-            async with closing(self.throttle.paced(chunks)) as paced:
-                async for chunk in paced:
-                    for start in range(0, len(chunk), CHUNK_BYTES_MAX):
-                        yield pb.ReadRepositoryResponse(data=chunk[start : start + CHUNK_BYTES_MAX])
+            try:
+                async with closing(self.throttle.paced(chunks)) as paced:
+                    async for chunk in paced:
+                        for start in range(0, len(chunk), CHUNK_BYTES_MAX):
+                            yield pb.ReadRepositoryResponse(data=chunk[start : start + CHUNK_BYTES_MAX])
+            except Corrupt as damage:
+                self._damaged.put(read.key, _Damage(copy, self.clock.monotonic_ms() + DAMAGED_MS, str(damage)))
+                raise
 
 
 class FollowersFirst:

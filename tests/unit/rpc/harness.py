@@ -276,6 +276,8 @@ class Site:
                 listings,
             ),
             "mesh.v1.BackupService": BackupServicer(
+                activity=NodeActivity(self.clock),
+                clock=self.clock,
                 throttle=BackupThrottle(clock=self.clock, activity=NodeActivity(self.clock), settings=BackupSettings()),
                 listing=RepositoryListing(catalog=self.catalog, membership=self.membership),
                 object_reads=api.object_reads,
