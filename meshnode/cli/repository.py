@@ -261,6 +261,8 @@ def _print_verdict(name: str, answer: repository_pb2.VerifyResponse) -> None:
         ],
     )
     click.echo(_verdict(answer))
+    if not answer.ok and any(report.reachable and report.consistent and report.problems for report in answer.replicas):
+        print_note(f"this check has changed nothing; `meshnode repo scrub {name}` has a damaged replica replaced")
 
 
 def _verdict(answer: repository_pb2.VerifyResponse) -> str:

@@ -181,9 +181,10 @@ def test_nobody_is_refused_for_what_one_replica_has_lost(
 def test_verify_calls_a_replica_that_cannot_be_read_damaged(asked: Cluster, work: Path, name: str, harm, told) -> None:
     push(asked, name, work, "two")
     harm(asked.replica_path(VICTIM, name))
-    shown = asked.meshnode("repo", "verify", name, check=False).stdout
-    assert "NOT ok: the replicas differ or are damaged" in shown
-    assert told in shown
+    shown = asked.meshnode("repo", "verify", name, check=False)
+    assert "NOT ok: the replicas differ or are damaged" in shown.stdout
+    assert told in shown.stdout
+    assert f"meshnode repo scrub {name}" in shown.stderr
     assert scrub(asked, name)[1][f"n{VICTIM}"]["verdict"] == "damaged"
     asked.wait_consistent(name)
 
