@@ -107,7 +107,8 @@ def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError
         return hindrance_of("git", returncode, "") or crash
     own = _own_words("\n".join(lines)).strip()
     if _DAMAGE.search(own[-COMPLAINT_CHARS_MAX:].replace(str(path), "")) or _UNREAD.search(own):
-        return Corrupt(f"git could not {what}", complaint=_OBJECTS_PLACE.sub("objects/", told)[-COMPLAINT_CHARS_MAX:])
+        told = _OBJECTS_PLACE.sub("objects/", told[-2 * COMPLAINT_CHARS_MAX :])
+        return Corrupt(f"git could not {what}", complaint=told[-COMPLAINT_CHARS_MAX:])
     return InvalidRequest(f"git refused to {what}", complaint=told[-COMPLAINT_CHARS_MAX:])
 
 

@@ -1,7 +1,7 @@
 """Checks the objects of a bundle before it is made. Git copies them as they lie, rotten or not, and seals that with a new checksum.
 
-    all of a history, or few packs' bytes: do all packs have their checksums? --no--> git reads and hashes each object that is wanted
-    a part of a large repository ---------------------------------------------------^
+    a whole history, or a small repository --> do all packs and indexes have their checksums? --no--> git reads each object that is wanted
+    a part of a large repository -------------------------------------------------------------------^
 
 A clone's client finds such damage at once; whoever keeps a bundle finds it when it is needed.
 """
@@ -30,7 +30,7 @@ async def check_bundled(
     """Raises Corrupt where an object is damaged that `wanted`, lines for `git rev-list`, lead to. `is_part`: they exclude some."""
     packs = await on_disk(find_packs, queries.path(key))
     is_cheap = not is_part or sum(found.st_size for found in packs.values()) <= FEW_BYTES
-    if is_cheap and await _are_sound([*packs], object_format):
+    if is_cheap and await _are_sound([*packs, *(pack.with_suffix(".idx") for pack in packs)], object_format):
         return
     try:
         async with queries.running(
@@ -48,8 +48,8 @@ async def check_bundled(
         raise Corrupt("an object that is to be bundled is missing or damaged") from failure
 
 
-async def _are_sound(packs: list[Path], object_format: str) -> bool:
-    for path in packs:
+async def _are_sound(files: list[Path], object_format: str) -> bool:
+    for path in files:
         if not await is_sound(path, object_format):
             return False
     return True

@@ -90,3 +90,14 @@ async def test_damage_beside_a_bundle_does_not_matter(history: History, rotten: 
     before = await history.bundle(number, known)
     history.flip(rotten, 100, 1)
     assert await history.bundle(number, known) == before
+
+
+async def test_no_bundle_is_made_by_an_index_that_leads_to_another_object(history: History) -> None:
+    index = history.packs[1].with_suffix(".idx")
+    lines = history.git("show-index", stdin=index.read_bytes()).splitlines()
+    offsets = {oid: int(offset).to_bytes(4, "big") for offset, oid, _ in map(str.split, lines)}
+    wrong = {**offsets, history.files[1]: offsets[history.commits[1]]}
+    index.chmod(0o644)
+    index.write_bytes(index.read_bytes().replace(b"".join(offsets.values()), b"".join(wrong.values())))
+    with pytest.raises(Corrupt):
+        await history.bundle(1)
