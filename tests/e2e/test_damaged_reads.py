@@ -135,3 +135,14 @@ def test_answers_of_a_damaged_copy_go_with_it(cluster, api, work, name, index) -
     assert scrub(cluster, name)[1][f"n{VICTIM}"]["verdict"] == "damaged"
     wait_until(lambda: stat(api, name).position.node == f"n{VICTIM}", what="the new copy answers")
     assert finds_entry(api, name)
+
+
+def test_a_page_that_cannot_be_read_is_read_elsewhere(cluster, api, name, index) -> None:
+    """A pack that is cut short under a git that has it mapped ends that by SIGBUS, as a bad sector does."""
+    damaged = cluster.node_path(VICTIM) / "damaged"
+    before = set(damaged.iterdir())
+    assert finds_entry(api, name)
+    index.with_suffix(".pack").chmod(0o644)
+    os.truncate(index.with_suffix(".pack"), SIZE // 2)
+    assert finds_blobs(api, name)
+    wait_until(lambda: set(damaged.iterdir()) - before, deadline_s=30, what="the damaged copy is set aside")

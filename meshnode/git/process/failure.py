@@ -42,7 +42,10 @@ _UNVERIFIED = re.compile(r"^error: (?:hash mismatch|inflate|failed to|unknown ob
 _OBJECTS_PLACE = re.compile(r"(?<=[ '])/.{0,500}?/objects/")
 """Where objects lie that a fork or a workshop borrows; no caller is told this node's paths."""
 _ENDED: Final = (signal.SIGKILL, signal.SIGTERM)
-"""What a kernel without memory sends, and a service manager. A crash may come of damage: a bad sector ends git by SIGBUS."""
+"""What a kernel without memory sends, and a service manager."""
+_CRASHED: Final = (signal.SIGBUS, signal.SIGSEGV)
+"""What damage may do: a bad sector ends git by the first, and newer gits end by the second where they compare a rotten file."""
+_CHILD_CRASHED = re.compile(rf"^error: \S+ died of signal ({signal.SIGBUS:d}|{signal.SIGSEGV:d})$", re.MULTILINE)
 _CHILD_ENDED = re.compile(rf"^error: \S+ died of signal ({signal.SIGKILL:d}|{signal.SIGTERM:d})$", re.MULTILINE)
 _LACK = re.compile(
     r"^(?:fatal|error): (?:(?:unable to|cannot|could not|mmap failed|packfile ).*: |\w+: )?"
@@ -102,10 +105,12 @@ def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError
     """The error for a git process that could not do `what` ("serve the fetch") in the repository at `path`."""
     lines = [line for line in stderr.splitlines() if not line.startswith("hint:")]  # for whoever could set options
     told = "\n".join(lines).strip().replace(str(path), "the repository")
-    if returncode < 0:
-        crash = MeshError(f"git was killed before it could {what}", signal=-returncode)
-        return hindrance_of("git", returncode, "") or crash
     own = _own_words("\n".join(lines)).strip()
+    if (child := _CHILD_CRASHED.search(own)) or -returncode in _CRASHED:
+        return Corrupt(f"git crashed before it could {what}", signal=int(child[1]) if child else -returncode)
+    if returncode < 0:
+        killed = MeshError(f"git was killed before it could {what}", signal=-returncode)
+        return hindrance_of("git", returncode, "") or killed
     if _DAMAGE.search(own[-COMPLAINT_CHARS_MAX:].replace(str(path), "")) or _UNREAD.search(own):
         told = _OBJECTS_PLACE.sub("objects/", told[-2 * COMPLAINT_CHARS_MAX :])
         return Corrupt(f"git could not {what}", complaint=told[-COMPLAINT_CHARS_MAX:])

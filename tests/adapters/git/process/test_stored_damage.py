@@ -1,5 +1,7 @@
 """Which complaints of a git that checks a write tell of the replica, and which of what came."""
 
+import signal
+
 import pytest
 
 from meshnode.base.errors import Corrupt
@@ -38,3 +40,17 @@ def test_a_bad_pack_and_its_words_are_no_damage(stderr):
 @pytest.mark.parametrize("what", ["packfile (truncated pack?)", "pack index for a.pack (truncated index?)"])
 def test_an_index_that_points_beyond_its_files_is_damage(what, tmp_path):
     assert isinstance(failure_of("merge", 128, f"fatal: offset beyond end of {what}\n", tmp_path), Corrupt)
+
+
+@pytest.mark.parametrize(
+    ("returncode", "stderr", "is_damage"),
+    [
+        (-signal.SIGBUS, "", True),
+        (-signal.SIGSEGV, "", True),
+        (255, "error: log died of signal 11\nerror: could not parse log\n", True),
+        (128, "fatal: -e option, '(\nerror: log died of signal 11\n': Unmatched (\n", False),
+        (-signal.SIGABRT, "", False),
+    ],
+)
+def test_a_crash_has_another_replica_asked_and_this_one_looked_at(returncode, stderr, is_damage, tmp_path):
+    assert isinstance(failure_of("read objects", returncode, stderr, tmp_path), Corrupt) is is_damage
