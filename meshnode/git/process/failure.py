@@ -96,6 +96,11 @@ def stored_damage(stderr: str) -> Corrupt | None:
     return None if found is None else Corrupt("an object of this node's replica is damaged", detail=found[1])
 
 
+def bad_sector_of(returncode: int | None) -> Corrupt | None:
+    """The error for a git that met a page that the disk cannot read. Unlike other crashes, no pack of a user can cause that."""
+    return Corrupt("a page of this node's replica cannot be read") if returncode == -signal.SIGBUS else None
+
+
 def lacks_space(stderr: str) -> bool:
     """Whether git found the disk full."""
     return _NO_SPACE in _own_words(stderr)

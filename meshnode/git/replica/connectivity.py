@@ -33,7 +33,7 @@ from meshnode.base.ids import ObjectId
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
-from meshnode.git.process.failure import stored_damage
+from meshnode.git.process.failure import bad_sector_of, stored_damage
 from meshnode.git.replica.pack_names import pack_names
 from meshnode.git.replica.packs import open_pack
 from meshnode.ports import OBJECTS_MISSING, OBJECTS_UNREACHED
@@ -168,7 +168,9 @@ class Connectivity:
             while chunk := await process.read(_READ_BYTES):
                 lines, _, rest = (rest + chunk).rpartition(b"\n")
                 yield lines
-            if await process.wait() != 0:
+            if (returncode := await process.wait()) != 0:
+                if damage := bad_sector_of(returncode):
+                    raise damage
                 message = process.stderr_tail.strip()
                 named = _OBJECT.findall(message)
                 if _LOST_TIP.search(message) or (named and named[-1] in references):

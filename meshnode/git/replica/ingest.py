@@ -33,7 +33,7 @@ from meshnode.config import PushSettings
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import disk_full, on_disk
 from meshnode.git.process.command import GitCommands
-from meshnode.git.process.failure import lacks_space, stored_damage
+from meshnode.git.process.failure import bad_sector_of, lacks_space, stored_damage
 from meshnode.git.process.input_turns import InputInTurns
 from meshnode.git.process.running import PIPE_BYTES, GitProcess
 from meshnode.git.protocol.fork_boundary import ForkBoundary
@@ -345,7 +345,8 @@ class GitIngest:
             return {oid: kind for oid in oids if (kind := pack.kind_of(oid)) is not None}
 
     def _refusal(self) -> MeshError:
-        return pack_refusal(self._process.stderr_tail, self._bytes_max)
+        process = self._process
+        return bad_sector_of(process.returncode) or pack_refusal(process.stderr_tail, self._bytes_max)
 
 
 def pack_refusal(stderr: str, bytes_max: int) -> MeshError:

@@ -33,7 +33,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts, size_of
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import disk_full, on_disk, remove_tree
-from meshnode.git.process.failure import lacks_space
+from meshnode.git.process.failure import bad_sector_of, lacks_space
 from meshnode.git.replica.copied_packs import BYTES_MAX, OBJECTS_MAX, copy_packs
 from meshnode.git.replica.delta_search import WINDOW, DeltaSearch
 from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, exchange
@@ -278,7 +278,8 @@ class GitUpkeep:
             raise
         if done.returncode < 0:
             await on_disk(tidy_after_upkeep, git_dir)
-            raise MeshError("git was killed", command=args[0], signal=-done.returncode)
+            killed = MeshError("git was killed", command=args[0], signal=-done.returncode)
+            raise bad_sector_of(done.returncode) or killed
         if done.returncode != 0:
             complaint = done.stderr.decode(errors="replace").strip()[-500:]
             if lacks_space(complaint):

@@ -191,3 +191,24 @@ async def test_nor_for_a_fault_of_the_pack(tmp_path: Path, source: Source, monke
     dying.flag.touch()
     with pytest.raises(Hindered, match="git was killed"):
         await ingest(stores, round_, pack)
+
+
+@pytest.mark.parametrize("command", ["index-pack", "rev-list", "pack-objects"])
+async def test_a_bad_sector_is_damage_and_no_fault_of_a_push(
+    tmp_path: Path, source: Source, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    dying = Dying(tmp_path, source, monkeypatch, command, "kill -BUS $$")
+    stores = dying.disk.open()
+    objects = dying.disk.objects
+    writes = await created(stores)
+    await write(stores, writes, writes.update({MAIN: objects.first}, has_pack=True), dying.disk.pack([objects.first]))
+    pack = dying.disk.pack([objects.third], [objects.first])
+
+    async def push_and_keep_up() -> None:
+        await write(stores, writes, writes.update({MAIN: objects.third}, has_pack=True), pack)
+        await stores.packs.check_tips(KEY, [objects.second], commits=[objects.second])
+        await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
+
+    dying.flag.touch()
+    with pytest.raises(Corrupt, match="page"):
+        await push_and_keep_up()
