@@ -8,7 +8,8 @@ A clone's client finds such damage at once; whoever keeps a bundle finds it when
 
 from __future__ import annotations
 
-from pathlib import Path
+import asyncio
+from contextlib import nullcontext
 from typing import Final
 
 from meshnode.base.errors import Corrupt, InvalidRequest
@@ -21,35 +22,43 @@ from meshnode.git.process.queries import FROM_OBJECTS_ALONE, VERIFY_OBJECTS, Que
 
 FEW_BYTES: Final = 4 << 20
 """Packs that are hashed in the time that a process of git takes."""
+LARGE_AT_ONCE: Final = 2
+"""Larger repositories that are hashed at once: it is done by the threads that votes need for the disk."""
 CHECK_MS: Final = 3_600_000
 
 
-async def check_bundled(
-    queries: Queries, key: ReplicaKey, wanted: bytes, object_format: str, *, is_part: bool, niceness: int
-) -> None:
-    """Raises Corrupt where an object is damaged that `wanted`, lines for `git rev-list`, lead to. `is_part`: they exclude some."""
-    packs = await on_disk(find_packs, queries.path(key))
-    is_cheap = not is_part or sum(found.st_size for found in packs.values()) <= FEW_BYTES
-    if is_cheap and await _are_sound([*packs, *(pack.with_suffix(".idx") for pack in packs)], object_format):
-        return
-    try:
-        async with queries.running(
-            key,
-            VERIFY_OBJECTS,
-            what="read what is to be bundled",
-            deadline_ms=CHECK_MS,
-            stdin=wanted,
-            config=FROM_OBJECTS_ALONE,
-            niceness=niceness,
-            is_failure=has_met_damage,
-        ) as nothing:
-            await anext(nothing, None)
-    except InvalidRequest as failure:  # no caller's words are in it
-        raise Corrupt("an object that is to be bundled is missing or damaged") from failure
+class BundledObjects:
+    """The checks of one node. Those that wait are calls, which are bounded and have deadlines."""
 
+    def __init__(self, queries: Queries) -> None:
+        self._queries = queries
+        self.large_places: Final = asyncio.Semaphore(LARGE_AT_ONCE)
 
-async def _are_sound(files: list[Path], object_format: str) -> bool:
-    for path in files:
-        if not await is_sound(path, object_format):
-            return False
-    return True
+    async def check(self, key: ReplicaKey, wanted: bytes, object_format: str, *, is_part: bool, niceness: int) -> None:
+        """Raises Corrupt where an object is damaged that `wanted`, lines for `git rev-list`, lead to. `is_part`: they exclude some."""
+        packs = await on_disk(find_packs, self._queries.path(key))
+        is_small = sum(found.st_size for found in packs.values()) <= FEW_BYTES
+        if is_small or not is_part:
+            async with nullcontext() if is_small else self.large_places:
+                if await self._has_sound_packs(key, object_format):
+                    return
+        try:
+            async with self._queries.running(
+                key,
+                VERIFY_OBJECTS,
+                what="read what is to be bundled",
+                deadline_ms=CHECK_MS,
+                stdin=wanted,
+                config=FROM_OBJECTS_ALONE,
+                niceness=niceness,
+                is_failure=has_met_damage,
+            ) as nothing:
+                await anext(nothing, None)
+        except InvalidRequest as failure:  # no caller's words are in it
+            raise Corrupt("an object that is to be bundled is missing or damaged") from failure
+
+    async def _has_sound_packs(self, key: ReplicaKey, object_format: str) -> bool:
+        for pack in await on_disk(find_packs, self._queries.path(key)):
+            if not (await is_sound(pack, object_format) and await is_sound(pack.with_suffix(".idx"), object_format)):
+                return False
+        return True

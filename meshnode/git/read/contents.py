@@ -20,7 +20,7 @@ from meshnode.base.paths import TreePath
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
 from meshnode.git.process.queries import FROM_OBJECTS_ALONE, Queries
-from meshnode.git.read.bundled_objects import check_bundled
+from meshnode.git.read.bundled_objects import BundledObjects
 from meshnode.git.read.grep_output import GrepOutput
 from meshnode.git.read.lone_pack import open_lone_pack, read_pack
 from meshnode.ports import ArchiveFormat, ContentMatch, ContentSearch, ObjectCounts, TreeFile
@@ -37,6 +37,7 @@ class GitContents:
 
     def __init__(self, queries: Queries) -> None:
         self._queries = queries
+        self.bundled: Final = BundledObjects(queries)
 
     async def archive(
         self, key: ReplicaKey, treeish: ObjectId, archive_format: ArchiveFormat, prefix: str, paths: Sequence[TreePath]
@@ -81,7 +82,7 @@ class GitContents:
             return
         wanted = await in_background(len(references), _wanted, references, known)
         if is_checked:
-            await check_bundled(self._queries, key, wanted, object_format, is_part=bool(known), niceness=niceness)
+            await self.bundled.check(key, wanted, object_format, is_part=bool(known), niceness=niceness)
         chunks = self._queries.stream(
             key,
             ["pack-objects", "--revs", "--thin", "--stdout", "--delta-base-offset", "-q"],

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import shutil
 from pathlib import Path
@@ -11,7 +12,7 @@ import pytest
 
 from meshnode.base.errors import Corrupt
 from meshnode.git.process.queries import Queries
-from meshnode.git.read.bundled_objects import FEW_BYTES
+from meshnode.git.read.bundled_objects import FEW_BYTES, LARGE_AT_ONCE
 from meshnode.git.read.contents import GitContents
 from tests.adapters.git.read.test_trees import KEY, Disk, opened
 from tests.adapters.git.sample import git
@@ -22,6 +23,7 @@ class History:
 
     def __init__(self, disk: Disk, object_format: str, first_bytes: int) -> None:
         self.disk, self.object_format = disk, object_format
+        self.contents = GitContents(Queries(disk.commands, disk.layout))
         self.commits, self.packs, self.files = [], [], []
         for size in (first_bytes, 1_000):
             blob = disk.blob(Random(size).randbytes(size))
@@ -49,8 +51,7 @@ class History:
         pack.write_bytes(data)
 
     async def bundle(self, number: int, known=()) -> bytes:
-        contents = GitContents(Queries(self.disk.commands, self.disk.layout))
-        chunks = contents.bundle(KEY, [("refs/heads/main", self.commits[number])], known, self.object_format)
+        chunks = self.contents.bundle(KEY, [("refs/heads/main", self.commits[number])], known, self.object_format)
         return b"".join([chunk async for chunk in chunks])
 
 
@@ -101,3 +102,16 @@ async def test_no_bundle_is_made_by_an_index_that_leads_to_another_object(histor
     index.write_bytes(index.read_bytes().replace(b"".join(offsets.values()), b"".join(wrong.values())))
     with pytest.raises(Corrupt):
         await history.bundle(1)
+
+
+async def test_large_repositories_wait_to_be_hashed_and_others_do_not(history: History) -> None:
+    places = history.contents.bundled.large_places
+    for _ in range(LARGE_AT_ONCE):
+        await places.acquire()
+    whole = asyncio.ensure_future(history.bundle(1))
+    for _ in range(10):
+        assert await history.bundle(1, history.commits[:1])
+    if history.packs[0].stat().st_size > FEW_BYTES:
+        assert not whole.done()
+        places.release()
+    assert await whole
