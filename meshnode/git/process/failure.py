@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import re
 import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -120,6 +122,17 @@ def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError
         told = _OBJECTS_PLACE.sub("objects/", told[-2 * COMPLAINT_CHARS_MAX :])
         return Corrupt(f"git could not {what}", complaint=told[-COMPLAINT_CHARS_MAX:])
     return InvalidRequest(f"git refused to {what}", complaint=told[-COMPLAINT_CHARS_MAX:])
+
+
+@contextmanager
+def blaming_expression(*, has_one: bool) -> Iterator[None]:
+    """Around a git that matches a caller's regular expression: some back references end the C library by SIGSEGV, on any replica."""
+    try:
+        yield
+    except Corrupt as crash:
+        if has_one and crash.fields.get("signal") == signal.SIGSEGV:
+            raise InvalidRequest("git crashed on the regular expression; try one without back references") from crash
+        raise
 
 
 def _own_words(stderr: str) -> str:

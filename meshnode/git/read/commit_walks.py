@@ -18,6 +18,7 @@ from typing import Final
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import ObjectId, parse_object_id
 from meshnode.core.round import ReplicaKey
+from meshnode.git.process.failure import blaming_expression
 from meshnode.git.process.queries import Queries
 from meshnode.git.read.recent_log import walk_recent
 from meshnode.ports import Objects, Selection, WalkOrder
@@ -75,7 +76,10 @@ class GitCommitWalks:
                         return limit
             return number
         options = ["--count", *([f"--max-count={limit}"] if limit else [])]
-        done = await self._queries.run(key, _arguments(selection, options), what="count commits", deadline_ms=WALK_MS)
+        with blaming_expression(has_one=selection.is_extended):
+            done = await self._queries.run(
+                key, _arguments(selection, options), what="count commits", deadline_ms=WALK_MS
+            )
         return int(done.stdout)
 
     async def _oids(
@@ -84,12 +88,13 @@ class GitCommitWalks:
         """What git lists, in portions."""
         rest = b""
         chunks = self._queries.stream(key, _arguments(selection, options), what="list commits", deadline_ms=WALK_MS)
-        async with aclosing(chunks):
-            async for chunk in chunks:
-                *lines, rest = (rest + chunk).split(b"\n")
-                whole = iter(lines)
-                while portion := list(islice(whole, _PORTION)):
-                    yield [_oid(line) for line in portion]
+        with blaming_expression(has_one=selection.is_extended):
+            async with aclosing(chunks):
+                async for chunk in chunks:
+                    *lines, rest = (rest + chunk).split(b"\n")
+                    whole = iter(lines)
+                    while portion := list(islice(whole, _PORTION)):
+                        yield [_oid(line) for line in portion]
         if rest:
             raise Corrupt("git ended in the middle of a line", line=rest[:100].decode(errors="replace"))
 

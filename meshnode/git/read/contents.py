@@ -19,6 +19,7 @@ from meshnode.base.ids import ObjectId, RefName
 from meshnode.base.paths import TreePath
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import on_disk
+from meshnode.git.process.failure import blaming_expression
 from meshnode.git.process.queries import FROM_OBJECTS_ALONE, Queries
 from meshnode.git.read.bundled_objects import BundledObjects
 from meshnode.git.read.grep_output import GrepOutput
@@ -117,10 +118,11 @@ class GitContents:
             key, args, what="search", deadline_ms=SEARCH_MS, expected=(0, _NO_MATCH), config=("grep.threads=1",)
         )
         output = GrepOutput(tree)
-        async with aclosing(chunks):
-            async for chunk in chunks:
-                for match in output.feed(chunk):
-                    yield match
+        with blaming_expression(has_one=search.is_regex):
+            async with aclosing(chunks):
+                async for chunk in chunks:
+                    for match in output.feed(chunk):
+                        yield match
         output.end()
 
     async def files(self, key: ReplicaKey, tree: ObjectId) -> AsyncGenerator[TreeFile, None]:

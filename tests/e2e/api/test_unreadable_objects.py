@@ -12,7 +12,7 @@ import pytest
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError
 from tests.e2e.api.caller import Api
 from tests.e2e.api.every_call import Call, make_history
-from tests.e2e.cluster import git, running_cluster
+from tests.e2e.cluster import Cluster, git, running_cluster
 from tests.e2e.test_scrub import flip
 
 
@@ -70,6 +70,22 @@ def test_no_call_takes_an_unreadable_object_for_an_answer(tmp_path: Path, *, is_
                 for problem in compare(api, name, calls, right, secret=str(cluster.data), is_lost=harm is lose)
             ]
     assert not wrong, "\n".join(wrong)
+
+
+def test_an_expression_that_crashes_git_is_no_damage(cluster: Cluster, work: Path, name: str) -> None:
+    git("push", "--quiet", cluster.url(1, name), "main", cwd=work)
+    pattern = r"()(\1\1)*"
+    selection = {"selection": {"revisions": ["main"], "messages": [pattern], "pattern_syntax": 2}}
+    with Api(cluster) as api:
+        for call in (
+            Call(
+                "RepositoryService/SearchContent", {"revision": "main", "pattern": pattern.encode(), "is_regex": True}
+            ),
+            Call("CommitService/ListCommits", selection),
+            Call("CommitService/CountCommits", selection),
+        ):
+            with pytest.raises(InvalidRequest, match="back references"):
+                call.ask(api, name, 0)
 
 
 def compare(api: Api, name: str, calls: list[Call], right: list[str], *, secret: str, is_lost: bool) -> list[str]:
