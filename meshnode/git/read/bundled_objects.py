@@ -8,17 +8,18 @@ A clone's client finds such damage at once; whoever keeps a bundle finds it when
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import nullcontext
 from typing import Final
 
 from meshnode.base.errors import Corrupt, InvalidRequest
+from meshnode.base.turns import Turns
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.checksums import is_sound
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.object_stores import find_packs
 from meshnode.git.process.failure import has_met_damage
 from meshnode.git.process.queries import FROM_OBJECTS_ALONE, VERIFY_OBJECTS, Queries
+from meshnode.telemetry.access import notes_here
 
 FEW_BYTES: Final = 4 << 20
 """Packs that are hashed in the time that a process of git takes."""
@@ -28,18 +29,18 @@ CHECK_MS: Final = 3_600_000
 
 
 class BundledObjects:
-    """The checks of one node. Those that wait are calls, which are bounded and have deadlines."""
+    """The checks of one node. Those that wait are calls, which are bounded and have deadlines; their callers take turns."""
 
     def __init__(self, queries: Queries) -> None:
         self._queries = queries
-        self.large_places: Final = asyncio.Semaphore(LARGE_AT_ONCE)
+        self.large_places: Final = Turns(at_once=LARGE_AT_ONCE, turn_ms=None)
 
     async def check(self, key: ReplicaKey, wanted: bytes, object_format: str, *, is_part: bool, niceness: int) -> None:
         """Raises Corrupt where an object is damaged that `wanted`, lines for `git rev-list`, lead to. `is_part`: they exclude some."""
         packs = await on_disk(find_packs, self._queries.path(key))
         is_small = sum(found.st_size for found in packs.values()) <= FEW_BYTES
         if is_small or not is_part:
-            async with nullcontext() if is_small else self.large_places:
+            async with nullcontext() if is_small else self.large_places.take(None, notes_here().actor):
                 if await self._has_sound_packs(key, object_format):
                     return
         try:

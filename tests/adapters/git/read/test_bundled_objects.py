@@ -106,12 +106,11 @@ async def test_no_bundle_is_made_by_an_index_that_leads_to_another_object(histor
 
 async def test_large_repositories_wait_to_be_hashed_and_others_do_not(history: History) -> None:
     places = history.contents.bundled.large_places
-    for _ in range(LARGE_AT_ONCE):
-        await places.acquire()
+    ends = [await places.begin(None) for _ in range(LARGE_AT_ONCE)]
     whole = asyncio.ensure_future(history.bundle(1))
     for _ in range(10):
         assert await history.bundle(1, history.commits[:1])
     if history.packs[0].stat().st_size > FEW_BYTES:
         assert not whole.done()
-        places.release()
+        ends[0]()
     assert await whole
