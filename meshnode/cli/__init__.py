@@ -2,6 +2,7 @@
 
 import signal
 
+from meshnode.cli.inherited import undo_inherited
 from meshnode.cli.root import cli
 
 
@@ -10,6 +11,7 @@ def main() -> None:
 
     Whatever asks it to end does so as Ctrl-C does, so that directories it works in and processes it started go with it.
     """
+    undo_inherited()
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:  # `nohup` has it ignored
             signal.signal(number, signal.default_int_handler)
