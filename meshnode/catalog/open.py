@@ -6,13 +6,12 @@ Rule: an implementation that is not used is not imported (the etcd client brings
 from __future__ import annotations
 
 from pathlib import Path
-from urllib.parse import unquote
 
 from meshnode.base.errors import InvalidRequest
 from meshnode.config import CatalogSettings
+from meshnode.config.paths import SQLITE, catalog_file_of
 from meshnode.ports import Catalog
 
-SQLITE = "sqlite://"
 ETCD = "etcd://"
 
 
@@ -27,7 +26,7 @@ async def open_catalog(settings: CatalogSettings) -> Catalog:
     """
     url = settings.url
     if url.startswith(SQLITE):
-        path = unquote(url.removeprefix(SQLITE))
+        path = catalog_file_of(url)
         if not path.startswith("/") or path.endswith("/"):
             raise InvalidRequest("a sqlite catalog is sqlite:///absolute/path/of/file", url=url)
         from meshnode.catalog.sqlite import SqliteCatalog  # noqa: PLC0415 - only where it is used

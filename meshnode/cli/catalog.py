@@ -33,6 +33,7 @@ from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.cli.output import progress
 from meshnode.cli.refill import check_catalog_empty, entries_of, write_catalog
 from meshnode.cli.target import data_option, json_option
+from meshnode.cli.utf8_paths import use_utf8_paths
 from meshnode.config import load_config
 from meshnode.core.accounts import NodeAccount, encode_node_account
 from meshnode.core.keys import CLUSTER
@@ -49,6 +50,7 @@ T = TypeVar("T")
 @click.group()
 def catalog() -> None:
     """Make a lost catalog again, or bring a restored one up to date. The nodes must be stopped."""
+    use_utf8_paths()
 
 
 @catalog.command()

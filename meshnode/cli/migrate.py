@@ -16,6 +16,7 @@ from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.cli.output import print_json, print_note, print_table, progress
 from meshnode.cli.sidecar import repositories_options
 from meshnode.cli.target import Target, json_option, target_options
+from meshnode.cli.utf8_paths import use_utf8_paths
 from meshnode.cli.waiting import look_until
 from meshnode.v1 import migration_pb2 as pb
 
@@ -71,6 +72,7 @@ def plan(places: Places, *, rate_mb: int, is_json: bool) -> None:
     from meshnode.git.process.command import GitCommands  # noqa: PLC0415 - not for a --help
     from meshnode.sidecar.migration.plan import make_plan  # noqa: PLC0415
 
+    use_utf8_paths()
     with progress("looking at repositories"):
         made = asyncio.run(make_plan(places, GitCommands(), lambda _done, _all: None))
     if is_json:

@@ -11,19 +11,17 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from urllib.parse import quote, unquote
 
 from meshnode.cli.layout import ClusterFile, Layout, replace_file, write_cluster_file
 from meshnode.cli.output import print_note
 from meshnode.config import load_config, render_config
+from meshnode.config.paths import SQLITE, catalog_file_of, catalog_url_of
 from meshnode.presence import is_there
-
-_SCHEME = "sqlite://"
 
 
 def sqlite_url(layout: Layout) -> str:
     """The URL of the directory's own catalog."""
-    return _SCHEME + quote(str(layout.sqlite_file))
+    return catalog_url_of(layout.sqlite_file)
 
 
 def follow_directory(layout: Layout, cluster: ClusterFile) -> ClusterFile:
@@ -32,9 +30,9 @@ def follow_directory(layout: Layout, cluster: ClusterFile) -> ClusterFile:
     Raises:
         ConfigError: a node's settings cannot be read.
     """
-    if not cluster.catalog_url.startswith(_SCHEME) or not is_there(layout.sqlite_file):
+    if not cluster.catalog_url.startswith(SQLITE) or not is_there(layout.sqlite_file):
         return cluster
-    named = Path(unquote(cluster.catalog_url.removeprefix(_SCHEME)))
+    named = Path(catalog_file_of(cluster.catalog_url))
     if named.name != layout.sqlite_file.name or (is_there(named) and named.samefile(layout.sqlite_file)):
         return cluster
     url = sqlite_url(layout)

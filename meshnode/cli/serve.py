@@ -9,7 +9,9 @@ from pathlib import Path
 import click
 
 from meshnode.app import run_node
+from meshnode.cli.utf8_paths import use_utf8_paths
 from meshnode.config import load_settings
+from meshnode.config.paths import paths_as_variables
 from meshnode.telemetry.logs import flush_log
 
 log = logging.getLogger(__name__)
@@ -27,6 +29,7 @@ log = logging.getLogger(__name__)
 def serve(ctx: click.Context, config_file: Path) -> None:
     """Run one node until SIGTERM or SIGINT; then it drains and stops."""
     loaded = load_settings(config_file, os.environ)
+    use_utf8_paths(paths_as_variables(loaded.config))
     try:
         code = run_node(loaded)
     except Exception:

@@ -34,6 +34,7 @@ from meshnode.cli.moved_directory import sqlite_url
 from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.cli.output import print_note
 from meshnode.cli.target import pinned_endpoints
+from meshnode.cli.utf8_paths import use_utf8_paths
 from meshnode.config import Config, load_config
 from meshnode.config.checks import advertised_http_url, is_loopback
 
@@ -104,6 +105,7 @@ def sidecar(
     """
     from meshnode.sidecar.process import run_sidecar  # noqa: PLC0415 - gRPC and git's readers, not for a --help
 
+    use_utf8_paths()
     config = prepare(Layout(data.absolute()), http, grpc)
 
     def tell() -> None:

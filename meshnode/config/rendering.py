@@ -9,11 +9,12 @@ import dataclasses
 import json
 from pathlib import Path
 
+from meshnode.base.errors import InvalidRequest
 from meshnode.config.settings import Config
 
 
 def render_config(config: Config) -> str:
-    """The settings as TOML; sections in the order of `Config`, empty ones left out."""
+    """The settings as TOML; sections in the order of `Config`, empty ones left out. Raises InvalidRequest."""
     sections: list[str] = []
     for section in dataclasses.fields(config):
         settings = getattr(config, section.name)
@@ -34,6 +35,8 @@ def _render(value: object) -> str:
         case int():
             return str(value)
         case str() | Path():
+            if any("\ud800" <= letter <= "\udfff" for letter in str(value)):
+                raise InvalidRequest("settings cannot hold a name that is not UTF-8", name=ascii(str(value)))
             # A JSON text is a TOML basic string, but for DEL, which TOML wants escaped.
             return json.dumps(str(value), ensure_ascii=False).replace("\x7f", "\\u007f")
         case tuple():

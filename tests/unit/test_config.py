@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import inspect
+import os
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -32,6 +33,7 @@ from meshnode.config import (
 )
 from meshnode.config.checks import CHOICES, RANGES, is_loopback, parse_address
 from meshnode.config.loading import KEYS, parse_settings
+from meshnode.config.paths import catalog_file_of, catalog_url_of, paths_as_variables
 
 SMALL = """
 [node]
@@ -371,3 +373,19 @@ def test_relative_paths_lead_from_where_the_node_was_started(tmp_path: Path, mon
         with_absolute_paths(loaded)
     settled = parse_settings(SMALL, {})
     assert with_absolute_paths(settled) == settled, "it is not even looked at"
+
+
+def test_paths_are_handed_on_as_the_locale_spells_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    text = "[node]\nid = 'n1'\ndata = '/jörg'\n[catalog]\nurl = 'sqlite:///jörg/c.db'\n[log]\nfile = '/日本'"
+    config = parse_config(text, {})
+    assert paths_as_variables(config) == {}
+    monkeypatch.setattr(os, "fsencode", lambda path: path.encode("latin-1"))
+    variables = paths_as_variables(config)
+    assert variables == {"MESHNODE_NODE__DATA": "/jörg", "MESHNODE_CATALOG__URL": "sqlite:///jörg/c.db"}
+    assert parse_config(text, variables) == config
+
+
+def test_the_url_of_a_catalog_has_the_bytes_of_its_path() -> None:
+    file = Path(os.fsdecode(b"/my mesh/50%/j\xf6rg/gr\xc3\xbcn/catalog.db"))
+    assert catalog_url_of(file) == "sqlite:///my%20mesh/50%25/j%F6rg/gr%C3%BCn/catalog.db"
+    assert catalog_file_of(catalog_url_of(file)) == str(file)

@@ -124,7 +124,7 @@ def is_on_this_machine(path: Path) -> bool:
     """Whether only this machine can be at work there: on a shared file system nobody knows whose a lock is."""
     found = path.stat().st_dev
     device = f"{os.major(found)}:{os.minor(found)}"
-    for line in Path("/proc/self/mountinfo").read_text().splitlines():  # fields as of proc(5)
+    for line in os.fsdecode(Path("/proc/self/mountinfo").read_bytes()).splitlines():  # fields as of proc(5)
         fields, _, rest = line.partition(" - ")
         if fields.split(" ")[2] == device:
             return rest.split(" ")[0] in _LOCAL
