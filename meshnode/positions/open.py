@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
 
 from meshnode.config import PositionSettings
+from meshnode.config.paths import SQLITE, catalog_file_of
 from meshnode.ports.positions import PositionStore
 from meshnode.positions.sqlite import SqlitePositions
-
-EMBEDDED: Final = "sqlite://"
 
 
 def open_position_store(settings: PositionSettings, catalog_url: str) -> PositionStore | None:
@@ -17,12 +15,12 @@ def open_position_store(settings: PositionSettings, catalog_url: str) -> Positio
 
     Whether it can be used shows when it is: nothing is opened before.
     """
-    if settings.url.startswith(EMBEDDED):
-        return SqlitePositions(Path(settings.url.removeprefix(EMBEDDED)))
+    if settings.url.startswith(SQLITE):
+        return SqlitePositions(Path(settings.url.removeprefix(SQLITE)))
     if not settings.url:
-        if not catalog_url.startswith(EMBEDDED):
+        if not catalog_url.startswith(SQLITE):
             return None
-        return SqlitePositions(Path(catalog_url.removeprefix(EMBEDDED)).with_name("positions.db"))
+        return SqlitePositions(Path(catalog_file_of(catalog_url)).with_name("positions.db"))
     from meshnode.positions.redis import RedisPositions  # noqa: PLC0415 - some 50 ms that nobody else should pay
 
     return RedisPositions(settings)
