@@ -16,7 +16,6 @@ import os
 import select
 import signal
 import socket
-import sys
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -31,6 +30,7 @@ from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.config import LimitSettings, load_settings
 from meshnode.config.cluster_wide import overlay
 from meshnode.git.disk.settings_note import read_settings_note
+from meshnode.git.process.python_module import module_command, module_environment
 from meshnode.linux import pidfd_open, pidfd_send_signal
 from meshnode.presence import is_there, paths_in
 
@@ -53,7 +53,7 @@ NodeCommand = Callable[[Path], Sequence[str]]
 
 def serve_command(config_file: Path) -> Sequence[str]:
     """`meshnode serve` by the interpreter that runs this."""
-    return [sys.executable, "-m", "meshnode", "serve", "--config", str(config_file)]
+    return module_command("meshnode", "serve", "--config", str(config_file))
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +113,7 @@ def start_process(layout: Layout, node: NodeId, command: NodeCommand = serve_com
             os.posix_spawn,
             arguments[0],
             arguments,
-            os.environ,
+            module_environment(),
             file_actions=[
                 (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
                 (os.POSIX_SPAWN_OPEN, 1, str(log), os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o640),

@@ -16,17 +16,27 @@ _HOME: Final = str(Path(__file__).parents[3])
 _PR_SET_PDEATHSIG: Final = 1
 
 
-def start_module(name: str, *args: str, environment: Mapping[str, str] | None = None) -> subprocess.Popen[bytes]:
-    """Start `python -m <name>` with pipes, in a session of its own. Raises OSError."""
+def module_command(name: str, *args: str) -> list[str]:
+    """`python -m <name>`, which imports nothing from the directory that it runs in; for `module_environment`."""
+    return [sys.executable, "-P", "-m", name, *args]
+
+
+def module_environment() -> dict[str, str]:
+    """That of this process, with the way to this package."""
     paths = os.pathsep.join(filter(None, [_HOME, os.environ.get("PYTHONPATH")]))
+    return {**os.environ, "PYTHONPATH": paths, "GRPC_ENABLE_FORK_SUPPORT": "0"}
+
+
+def start_module(name: str, *args: str, environment: Mapping[str, str] | None = None) -> subprocess.Popen[bytes]:
+    """Start a module with pipes, in a session of its own. Raises OSError."""
     return subprocess.Popen(
-        [sys.executable, "-P", "-m", name, *args],
+        module_command(name, *args),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         bufsize=0,
         start_new_session=True,
-        env={**os.environ, **(environment or {}), "PYTHONPATH": paths, "GRPC_ENABLE_FORK_SUPPORT": "0"},
+        env={**module_environment(), **(environment or {})},
     )
 
 
