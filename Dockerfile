@@ -34,7 +34,7 @@ VOLUME /data
 EXPOSE 7777 7780
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 \
     CMD for scheme in http https; do \
-        python3 -c "import ssl, urllib.request as u; u.urlopen('$scheme://127.0.0.1:7780/readyz', timeout=2, \
+        no_proxy='*' python3 -c "import ssl, urllib.request as u; u.urlopen('$scheme://127.0.0.1:7780/readyz', timeout=2, \
             context=ssl._create_unverified_context())" 2>/dev/null && exit 0; \
     done; exit 1
 # tini passes signals on and reaps what a dying git leaves; a stop waits for requests in flight (limits.drain_ms)

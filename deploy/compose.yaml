@@ -12,6 +12,9 @@ x-etcd: &etcd
     ETCD_AUTO_COMPACTION_MODE: periodic
     ETCD_AUTO_COMPACTION_RETENTION: 1h
     ETCD_QUOTA_BACKEND_BYTES: "4294967296"
+    # Docker and podman hand the machine's proxy to each container; it does not reach into this network.
+    NO_PROXY: "*"
+    no_proxy: "*"
 
 x-node: &node
   image: ${MESHNODE_IMAGE:-meshnode:latest}
@@ -20,6 +23,7 @@ x-node: &node
   environment:
     MESHNODE_PUSH__IS_CREATE_ON_PUSH: "true"
     MESHNODE_POSITIONS__URL:  # only where the shell or .env has it: redis://redis:6379
+    no_grpc_proxy: "*"
   depends_on:
     init:
       condition: service_completed_successfully
@@ -108,6 +112,7 @@ services:
     profiles: [tools]
     environment:
       MESHNODE_DATA: /cluster
+      no_grpc_proxy: "*"
     volumes: [operator:/cluster]
     entrypoint: ["tini", "--", "meshnode"]
 

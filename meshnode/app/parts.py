@@ -16,6 +16,7 @@ from meshnode.app.health import HealthTelling, open_https, open_tls
 from meshnode.auth.channel import SignedChannel
 from meshnode.auth.identity import Identity, note_format_level
 from meshnode.auth.keys import PrivateKey
+from meshnode.auth.proxies import proxy_advice
 from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.responses import ResponseSigner
 from meshnode.auth.tokens import TokenSigner
@@ -232,6 +233,8 @@ class NodeParts:
 
     def open_channel(self, node: Node) -> SignedChannel:
         """A channel to a node, which believes that node's answers only."""
+        if advice := proxy_advice(node.grpc_url):
+            log.warning("node_behind_proxy", extra={"peer": node.node, "advice": advice})
         return SignedChannel(
             node.grpc_url,
             audience=node.node,

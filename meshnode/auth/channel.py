@@ -12,6 +12,7 @@ Source: https://grpc.github.io/grpc/core/group__grpc__arg__keys.html for the opt
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -28,6 +29,7 @@ from meshnode.auth.answers import (
     is_cancelled_from_outside,
     trailing_of,
 )
+from meshnode.auth.proxies import proxy_variable
 from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.stream import SignedStream
 from meshnode.auth.tokens import MessageTrace, TokenSigner
@@ -124,7 +126,7 @@ class SignedChannel:
         (`auth/sessions.py`); for applications. `has_bulk_apart`: streams and long requests have a second connection, so that on
         a full link no vote or health call waits behind a pack; for nodes.
         """
-        self._dial = partial(_open, target, credentials)
+        self._dial = partial(dial, target, credentials)
         self._options = channel_options(connect_ms)
         self._clock = clock
         self._trust = Trust(
@@ -265,7 +267,9 @@ class SignedChannel:
             await asyncio.wait({self._warming})  # its call has ended with the connection
 
 
-def _open(target: str, credentials: grpc.ChannelCredentials | None, options: list[tuple[str, int]]) -> grpc.aio.Channel:
+def dial(target: str, credentials: grpc.ChannelCredentials | None, options: list[tuple[str, int]]) -> grpc.aio.Channel:
+    """A plain channel to a node at host:port; `credentials` None means plaintext."""
+    options = [*options, ("grpc.enable_http_proxy", int(bool(proxy_variable(target, os.environ))))]
     if credentials is None:
         return grpc.aio.insecure_channel(target, options=options)
     return grpc.aio.secure_channel(target, credentials, options=options)

@@ -19,6 +19,7 @@ from google.protobuf.message import DecodeError, Message
 from meshnode.auth.channel import CallFailed, SignedChannel
 from meshnode.auth.keys import PublicKey
 from meshnode.auth.pinned import open_pinned_channel
+from meshnode.auth.proxies import proxy_advice
 from meshnode.auth.registry import NODE_PREFIX, application_issuer
 from meshnode.auth.tls import explain_refusal
 from meshnode.auth.tokens import TokenSigner
@@ -80,7 +81,7 @@ class ClusterClient:
                 failures.append((endpoint.node, error))
                 if not isinstance(error, PeerUnavailable) and not is_turned_away(error):
                     break
-        raise _final_error(failures, is_write=is_write)
+        raise _final_error(self._target, failures, is_write=is_write)
 
     async def call_node(
         self, endpoint: Endpoint, method: str, request: Message, answer: type[M], *, timeout_ms: int = CALL_MS
@@ -115,7 +116,7 @@ class ClusterClient:
                 failures.append((endpoint.node, error))
                 if has_begun or not (isinstance(error, PeerUnavailable) or is_turned_away(error)):
                     break
-        raise _final_error(failures, is_write=True)
+        raise _final_error(self._target, failures, is_write=True)
 
     def _channel(self, endpoint: Endpoint) -> SignedChannel:
         channel = self._channels.get(endpoint)
@@ -163,7 +164,7 @@ def ask(
     )
 
 
-def _final_error(failures: Sequence[tuple[NodeId, MeshError]], *, is_write: bool) -> MeshError:
+def _final_error(target: Target, failures: Sequence[tuple[NodeId, MeshError]], *, is_write: bool) -> MeshError:
     """What all failures together mean."""
     last = failures[-1][1]
     if is_write and not all(promises_nothing_written(error) for _, error in failures):
@@ -183,7 +184,8 @@ def _final_error(failures: Sequence[tuple[NodeId, MeshError]], *, is_write: bool
     return CommandError(
         "no node of the cluster answered",
         detail=_summary(failures),
-        advice="start the nodes (`meshnode up` or `meshnode start NODE`), or run `meshnode doctor`",
+        advice=proxy_advice(*(endpoint.address for endpoint in target.endpoints))
+        or "start the nodes (`meshnode up` or `meshnode start NODE`), or run `meshnode doctor`",
         exit_code=ExitCode.UNREACHABLE,
     )
 

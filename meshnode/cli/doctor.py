@@ -18,6 +18,7 @@ from typing import Final
 import click
 
 from meshnode.auth.keys import load_private_key
+from meshnode.auth.proxies import proxy_advice
 from meshnode.base.errors import MeshError
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
@@ -210,7 +211,8 @@ def _check_call(target: Target, endpoint: Endpoint) -> Check:
     try:
         activity = run_client(target, call)
     except MeshError as error:
-        return Check(name, Status.FAIL, str(error), "look at the node's log; compare keys and clocks")
+        advice = proxy_advice(endpoint.address) or "look at the node's log; compare keys and clocks"
+        return Check(name, Status.FAIL, str(error), advice)
     if not activity.ready:
         return Check(name, Status.WARN, "signed answer: not ready", "wait, or look at the node's log")
     return Check(name, Status.OK, f"signed answer; {len(activity.repairs)} repairs running")

@@ -12,9 +12,10 @@ from typing import Final
 import grpc
 from google.protobuf.message import DecodeError
 
-from meshnode.auth.channel import channel_options
+from meshnode.auth.channel import channel_options, dial
 from meshnode.auth.invitations import CatalogAccess, InvitationSecret, is_same_proof, prove_answer, sign_claim
 from meshnode.auth.keys import PrivateKey
+from meshnode.auth.proxies import proxy_advice
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import parse_node_id
 from meshnode.base.quick_dataclass import dataclass
@@ -118,19 +119,14 @@ async def _ask(servers: list[JoinServer], request: bytes) -> bytes:
     raise CommandError(
         "no node of the cluster answered",
         detail="; ".join(failures)[:600],
-        advice="check the URLs and that the nodes run; the same command may be run again, with the same secret",
+        advice=proxy_advice(*(server.address for server in servers))
+        or "check the URLs and that the nodes run; the same command may be run again, with the same secret",
         exit_code=ExitCode.UNREACHABLE,
     )
 
 
 async def _ask_one(server: JoinServer, request: bytes) -> bytes:
-    options = channel_options(CONNECT_MS)
-    channel = (
-        grpc.aio.insecure_channel(server.address, options=options)
-        if server.credentials is None
-        else grpc.aio.secure_channel(server.address, server.credentials, options=options)
-    )
-    async with channel:
+    async with dial(server.address, server.credentials, channel_options(CONNECT_MS)) as channel:
         call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(METHOD)
         return await call(request, timeout=CALL_S)
 

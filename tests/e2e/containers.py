@@ -10,6 +10,7 @@ what works inside a machine that has hybrid cgroups and no CAP_SYS_RESOURCE; els
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import re
 import shutil
@@ -31,6 +32,9 @@ _SERVERS = "localhost/meshnode-servers:test"
 _PROJECT = "meshnodetest"
 _JUST_ENDED = re.compile(r"read /proc/\d+/cgroup: no such process")
 """Podman 4.3 fails so where a container ends while it is inspected (its issue 16383), and compose keeps inspecting `init` until that ends."""
+
+_PROXY = dict.fromkeys(("http_proxy", "https_proxy", "HTTP_PROXY", "HTTPS_PROXY"), "http://127.0.0.1:9")
+"""What Docker hands to every container where the machine has a proxy; nothing listens there."""
 
 COMMIT = "0123456789ab"
 """What the build is told, since the sources are copied without their repository."""
@@ -82,7 +86,7 @@ class Compose:
         """Run docker-compose on the project; its output."""
         program = find_program("docker-compose", package="docker-compose")
         file = str(_ROOT / "deploy/compose.yaml")
-        command = [program, "-f", file, "-p", _PROJECT, *arguments]
+        command = [program, "-f", file, "-f", str(self.directory / "proxy.json"), "-p", _PROJECT, *arguments]
         try:
             return self._run(command, timeout_s, check=check)
         except AssertionError as error:
@@ -154,6 +158,9 @@ def running_compose(directory: Path) -> Iterator[Compose]:
     directory.mkdir(parents=True, exist_ok=True)
     networks = f'network_config_dir = "{directory}/networks"\n'
     (directory / "containers.conf").write_text(_CONTAINERS_CONF.replace("[network]\n", "[network]\n" + networks))
+    services = ("etcd1", "etcd2", "etcd3", "init", "node1", "node2", "node3", "node4")
+    behind_proxy = {service: {"environment": _PROXY} for service in services}
+    (directory / "proxy.json").write_text(json.dumps({"version": "3.8", "services": behind_proxy}))
     # Podman takes no path of more than 50 characters for this, and tells nobody: containers then never get to have exited.
     with tempfile.TemporaryDirectory(prefix="run-", ignore_cleanup_errors=True) as run:
         (directory / "storage.conf").write_text(

@@ -84,6 +84,10 @@ def test_the_image_has_what_backups_to_buckets_need(project: Compose) -> None:
     project.podman("exec", project.container("node1"), "python3", "-c", "import obstore")
 
 
+def test_the_health_check_does_not_ask_the_proxy(project: Compose) -> None:
+    project.podman("healthcheck", "run", project.container("node1"))
+
+
 def test_a_push_without_a_token_is_refused(project: Compose, tmp_path: Path) -> None:
     source = make_repository(tmp_path / "source", SMALL)
     refused = git("push", project.url(1, "team/other"), "main", cwd=source, check=False)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 from dataclasses import replace
 from pathlib import Path
 
@@ -235,3 +236,21 @@ def test_directories_are_for_this_user_alone_and_an_open_volume_is_told_of(tmp_p
     assert modes == {"n1": 0o775, "n2": 0o700, "n3": 0o700}
     assert f"`chmod 700 {volume}`" in result.stderr
     assert result.stderr.count("can look into") == 1
+
+
+def test_a_directory_whose_name_is_not_utf8_is_refused_with_that_cause(layout: Layout) -> None:
+    before = content(layout)
+    result = init(layout, "--allow-plaintext", "--data-path", os.fsdecode(b"/j\xf6rg"))
+    assert result.exit_code == 2
+    assert "a name that is not UTF-8" in result.stderr
+    assert content(layout) == before
+
+
+def test_a_command_that_reaches_no_node_names_the_proxy(layout: Layout, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert init(layout, "--allow-plaintext").exit_code == 0
+    with socket.socket() as dead:
+        dead.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("grpc_proxy", f"http://127.0.0.1:{dead.getsockname()[1]}")
+        result = run_cli("repo", "list", "--data", layout.data)
+    assert result.exit_code == 4
+    assert "calls go through the proxy that grpc_proxy names" in result.stderr
