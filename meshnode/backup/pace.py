@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from typing import Final
 
 from meshnode.ports import Clock
@@ -12,7 +13,8 @@ NICENESS: Final = 10
 
 def stand_back() -> None:
     """Have this process leave the processor to nodes and clients on the same machine. For good."""
-    os.nice(NICENESS)
+    with suppress(PermissionError):  # a sandbox may forbid it
+        os.nice(NICENESS)
 
 
 class Pace:
