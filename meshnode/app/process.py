@@ -26,6 +26,7 @@ from meshnode.app.huge_pages import use_huge_pages
 from meshnode.app.identity import wait_for_identity
 from meshnode.app.node import RunningNode
 from meshnode.app.notify import READY, STOPPING, notify
+from meshnode.app.requirements import check_machine
 from meshnode.auth.private_directory import find_exposure
 from meshnode.base.background import readers_pool
 from meshnode.base.errors import CatalogUnavailable, MeshError
@@ -83,6 +84,7 @@ def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
         readers_pool()
         collecting = asyncio.create_task(keep_small(), name="garbage")
         try:
+            await check_machine()
             return await serve()
         finally:
             collecting.cancel()

@@ -8,7 +8,6 @@ from __future__ import annotations
 import errno
 import http.client
 import os
-import re
 import shutil
 import socket
 import subprocess
@@ -33,10 +32,10 @@ from meshnode.config import CatalogSettings, Config, TlsSettings
 from meshnode.core.cluster import ClusterSettings, decode_settings
 from meshnode.core.keys import CLUSTER, NODES
 from meshnode.core.nodes import Node, decode_node
+from meshnode.git.process.version import INSTALL_GIT, is_too_old
 from meshnode.presence import is_there
 
 PYTHON_MIN: Final = (3, 11)
-GIT_MIN: Final = (2, 39)
 FSYNC_MS_MAX: Final = 50
 """A push waits for several; a disk that takes longer makes every push slow."""
 FREE_BYTES_MIN: Final = 1 << 30
@@ -49,7 +48,6 @@ _DISK_ADVICE: Final[Mapping[int | None, str]] = {
     errno.EROFS: "mount it for writing; a file system also turns read-only when its disk fails, which `dmesg` shows",
     errno.EIO: "the disk fails: look at `dmesg`",
 }
-_GIT_VERSION = re.compile(r"git version (\d+)\.(\d+)")
 _NODES_MAX: Final = 1_000
 
 
@@ -91,21 +89,20 @@ def check_python() -> Check:
 
 def check_git(program: str = "git") -> Check:
     """Git's version on this PATH."""
-    wanted = ".".join(map(str, GIT_MIN))
     path = shutil.which(program)
     if path is None:
-        return Check("git", Status.FAIL, "not found on PATH", f"install git {wanted} or newer")
+        return Check("git", Status.FAIL, "not found on PATH", INSTALL_GIT)
     try:
         done = subprocess.run(
             [path, "--version"], capture_output=True, text=True, timeout=10, check=False, stdin=subprocess.DEVNULL
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         return Check("git", Status.FAIL, f"{path} does not run: {error}", "repair the installation of git")
-    match = _GIT_VERSION.match(done.stdout)
-    if match is None:
+    is_old = is_too_old(done.stdout)
+    if is_old is None:
         return Check("git", Status.FAIL, f"{path} says no version", "repair the installation of git")
-    if (int(match[1]), int(match[2])) < GIT_MIN:
-        return Check("git", Status.FAIL, done.stdout.strip(), f"install git {wanted} or newer")
+    if is_old:
+        return Check("git", Status.FAIL, done.stdout.strip(), INSTALL_GIT)
     return Check("git", Status.OK, done.stdout.strip())
 
 

@@ -1,0 +1,28 @@
+"""Keeps a server from starting on a machine where it would seem well and not be.
+
+Only what lasts is refused: a service manager does not start it again after that.
+"""
+
+from __future__ import annotations
+
+import os
+
+from meshnode.base.errors import DeadlineExceeded, Hindered, InvalidRequest, Overloaded
+from meshnode.git.process.command import GitCommands
+from meshnode.git.process.version import INSTALL_GIT, is_too_old
+from meshnode.linux import NOT_GIVEN, pidfd_open
+
+
+async def check_machine() -> None:
+    """Raises MeshError where the kernel or git will not do."""
+    try:
+        os.close(pidfd_open(os.getpid()))
+    except OSError as error:
+        if error.errno in NOT_GIVEN:
+            raise InvalidRequest(str(error.strerror)) from error
+    try:
+        said = (await GitCommands().run(["--version"], git_dir=None)).stdout.decode(errors="replace")
+    except (DeadlineExceeded, Hindered, Overloaded):
+        return
+    if is_too_old(said):
+        raise InvalidRequest(f"git is too old; {INSTALL_GIT}", found=said.strip()[:100])

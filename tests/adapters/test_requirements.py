@@ -1,0 +1,58 @@
+"""A server says why it does not start on a machine that will not do, before it has touched anything."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from meshnode.app.requirements import check_machine
+from meshnode.base.errors import InvalidRequest
+
+WITHOUT_PIDFD = """
+import ctypes, errno, os, struct, sys
+from meshnode.cli import main
+
+# As an old kernel does: load the call's number; 434 gets ENOSYS; all else is allowed. Source: seccomp(2).
+steps = [(0x20, 0, 0, 0), (0x15, 0, 1, 434), (6, 0, 0, 0x50000 | errno.ENOSYS), (6, 0, 0, 0x7FFF0000)]
+program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
+prctl = ctypes.CDLL(None).prctl
+assert not prctl(38, 1, 0, 0, 0) and not prctl(22, 2, struct.pack("HP", len(steps), ctypes.addressof(program)), 0, 0)
+main()
+"""
+
+
+@pytest.mark.parametrize(
+    ("script", "is_refused"),
+    [
+        ("echo git version 2.34.1", True),
+        ("echo git version 2.9.5", True),
+        ("echo git version 2.39.0", False),
+        ("echo git version 3.0.0.rc1", False),
+        ("echo something else", False),
+        ("kill -KILL $$", False),
+    ],
+)
+async def test_only_a_git_that_says_it_is_old_is_refused(
+    script: str, is_refused: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "git").write_text(f"#!/bin/sh\n{script}\n")
+    (tmp_path / "git").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    if is_refused:
+        with pytest.raises(InvalidRequest, match=r"install git 2\.39 or newer"):
+            await check_machine()
+    else:
+        await check_machine()
+
+
+def test_a_node_does_not_start_on_a_kernel_without_pidfd(tmp_path: Path) -> None:
+    settings = tmp_path / "meshnode.toml"
+    settings.write_text(f"[node]\nid = 'n1'\ndata = '{tmp_path}/n1'\n[catalog]\nurl = 'sqlite://{tmp_path}/c.db'\n")
+    command = [sys.executable, "-c", WITHOUT_PIDFD, "serve", "--config", str(settings)]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
+    assert (done.returncode, "Linux 5.3 or newer" in done.stderr) == (5, True), done.stderr
+    assert list(tmp_path.iterdir()) == [settings]
