@@ -1,6 +1,6 @@
 """Limits the memory of a process that is running already: a preexec_fn would cost the vfork. Packs that git maps do not count.
 
-Source: getrlimit(2) RLIMIT_DATA; proc_tid_children(5).
+Source: getrlimit(2) RLIMIT_DATA; proc_tid_children(5); proc_pid_oom_score_adj(5).
 """
 
 from __future__ import annotations
@@ -18,6 +18,12 @@ def set_limit(pid: int, bytes_max: int) -> bool:
             resource.prlimit(pid, resource.RLIMIT_DATA, (bytes_max, hard))
             return True
     return False
+
+
+def kill_first(pid: int) -> None:
+    """Where memory runs out, have the kernel end this process or its children before the node, which is larger than most of them."""
+    with suppress(OSError), open(f"/proc/{pid}/oom_score_adj", "wb", buffering=0) as file:  # noqa: PTH123 - for each spawn
+        file.write(b"1000")
 
 
 def limit_children(pid: int, bytes_max: int) -> None:

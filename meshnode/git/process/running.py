@@ -27,7 +27,7 @@ from typing import IO, Final, Self
 
 from meshnode.base.errors import DeadlineExceeded
 from meshnode.git.process.failure import excess_of, hindrance_of
-from meshnode.git.process.memory_limit import limit_children, set_limit
+from meshnode.git.process.memory_limit import kill_first, limit_children, set_limit
 from meshnode.linux import pidfd_open
 from meshnode.telemetry.access import notes_here
 
@@ -105,6 +105,7 @@ class GitProcess:
             for pipe in filter(None, (process.stdin, process.stdout, process.stderr)):
                 pipe.close()
             raise
+        kill_first(process.pid)
         self._stdin_fd = _prepare(process.stdin, is_bulk=is_bulk)
         self._stdout_fd = _prepare(process.stdout, is_bulk=is_bulk)
         self._stderr_fd = _prepare(process.stderr, is_bulk=False)

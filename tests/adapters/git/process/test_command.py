@@ -570,3 +570,8 @@ async def test_a_limit_of_memory_reaches_what_git_had_started_before_and_a_lower
             while resource.prlimit(child, resource.RLIMIT_DATA)[0] != 1 << 30:  # noqa: ASYNC110 - nothing tells of it
                 await asyncio.sleep(0)
         assert resource.prlimit(process.pid, resource.RLIMIT_DATA)[0] == 1 << 30
+
+
+async def test_where_memory_runs_out_git_is_ended_before_the_node() -> None:
+    done = await GitCommands().run(shell("cat > /dev/null; cat /proc/$PPID/oom_score_adj"), git_dir=None, stdin=b"go")
+    assert done.stdout == b"1000\n"
