@@ -22,6 +22,7 @@ from meshnode.git.protocol.shared_answers import SharedAnswers
 from meshnode.git.protocol.upload_pack import UploadPackProtocol
 from meshnode.ports import CommandResult, Push
 from tests.adapters.git.sample import build_repository, commit, git, read_snapshot
+from tests.e2e.history import SMALL, make_repository
 
 KEY = ReplicaKey(PartitionId(1), RepositoryId("0" * 32))
 
@@ -29,10 +30,10 @@ KEY = ReplicaKey(PartitionId(1), RepositoryId("0" * 32))
 class Server:
     """One bare repository over smart HTTP; writes without any of the product's safety."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *config: str) -> None:
         self.path = path
         self.url = ""
-        self.commands = GitCommands()
+        self.commands = GitCommands(config=config)
         self.fetches = UploadPackProtocol(
             self.commands, lambda _: path, LimitSettings(), "meshnode/test", SharedAnswers(path, LimitSettings())
         )
@@ -245,3 +246,21 @@ async def test_push_from_a_shallow_clone_is_parsed(server: Server, tmp_path: Pat
     commit(clone, "next", "next\n", git("rev-parse", "main", path=clone).decode().strip())
     await succeed("push", server.url, "next", path=clone)
     assert git("rev-parse", "next", path=clone) == git("rev-parse", "next", path=server.path)
+
+
+@pytest.mark.parametrize("version", [0, 2])
+@pytest.mark.parametrize(
+    ("script", "words"),
+    [("kill -KILL $$", "git was killed, as when a node runs out of memory"), ("exit 1", "repository corruption")],
+)
+async def test_a_client_hears_of_corruption_only_where_git_was_not_killed(
+    tmp_path: Path, script: str, words: str, version: int
+) -> None:
+    packer = tmp_path / "packer"
+    packer.write_text(f"#!/bin/sh\ncat > /dev/null\n{script}\n")
+    packer.chmod(0o755)
+    server = Server(make_repository(tmp_path / "served.git", SMALL), f"uploadpack.packObjectsHook={packer}")
+    async with server.running():
+        told = (await client("clone", server.url, "copy", path=tmp_path, version=version)).stderr.decode()
+    assert words in told
+    assert ("corruption" in told) == ("corruption" in words)

@@ -32,6 +32,7 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import failure_of
 from meshnode.git.process.pktline import Marker, PacketReader
 from meshnode.git.process.running import GitProcess
+from meshnode.git.protocol.aborted_fetch import with_true_cause
 from meshnode.git.protocol.advertisement import format_upload_advertisement
 from meshnode.git.protocol.fetch_request import (
     REQUEST_BYTES_MAX,
@@ -137,7 +138,7 @@ class UploadPackProtocol:
             )
         else:
             whole = _GitAnswer(run, key, version, request).chunks()
-        async with contextlib.aclosing(whole) as chunks:
+        async with contextlib.aclosing(with_true_cause(whole)) as chunks:
             async for chunk in chunks:
                 yield chunk
 

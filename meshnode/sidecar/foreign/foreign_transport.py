@@ -27,6 +27,7 @@ from meshnode.git.disk.files import on_disk, sync_directory
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import failure_of
 from meshnode.git.process.running import GitProcess
+from meshnode.git.protocol.aborted_fetch import with_true_cause
 from meshnode.ports import GitService, PushProtocol, TransportReply, TransportRequest
 from meshnode.presence import is_directory
 from meshnode.sidecar.foreign.repositories import ForeignRepositories
@@ -85,7 +86,8 @@ class ForeignTransport:
         """One stateless upload-pack request."""
         opened = await self._open(request, GitService.UPLOAD_PACK)
         args = ["upload-pack", "--strict", "--stateless-rpc", str(opened.git_dir)]
-        return self._reply(self._run(opened, request, _Work(args, _FETCH_CONFIG, self._limits.fetch_ms_max), body))
+        answer = self._run(opened, request, _Work(args, _FETCH_CONFIG, self._limits.fetch_ms_max), body)
+        return self._reply(with_true_cause(answer))
 
     async def receive_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
         """One push; the last piece of its answer comes when everything is on disk."""
