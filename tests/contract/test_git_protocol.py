@@ -251,9 +251,13 @@ async def test_push_from_a_shallow_clone_is_parsed(server: Server, tmp_path: Pat
 @pytest.mark.parametrize("version", [0, 2])
 @pytest.mark.parametrize(
     ("script", "words"),
-    [("kill -KILL $$", "git was killed, as when a node runs out of memory"), ("exit 1", "repository corruption")],
+    [
+        ("kill -KILL $$", "git was killed, as when a node runs out of memory"),
+        ("echo fatal: unable to create thread: Resource temporarily unavailable >&2; exit 128", "git met a limit"),
+        ("echo fatal: unable to read a tree >&2; exit 128", "repository corruption"),
+    ],
 )
-async def test_a_client_hears_of_corruption_only_where_git_was_not_killed(
+async def test_a_client_hears_of_corruption_only_where_the_machine_was_not_the_cause(
     tmp_path: Path, script: str, words: str, version: int
 ) -> None:
     packer = tmp_path / "packer"

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Corrupt, InvalidRequest
+from meshnode.base.errors import Corrupt, Hindered, InvalidRequest
 from meshnode.base.ids import zero_oid
 from meshnode.config import LimitSettings
 from meshnode.core.round import ReplicaKey
@@ -32,7 +32,7 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import failure_of
 from meshnode.git.process.pktline import Marker, PacketReader
 from meshnode.git.process.running import GitProcess
-from meshnode.git.protocol.aborted_fetch import with_true_cause
+from meshnode.git.protocol.aborted_fetch import packers_hindrance, with_true_cause
 from meshnode.git.protocol.advertisement import format_upload_advertisement
 from meshnode.git.protocol.fetch_request import (
     REQUEST_BYTES_MAX,
@@ -197,10 +197,11 @@ class UploadPackProtocol:
                     failure = (
                         _missed_tip(snapshot, process.stderr_tail)
                         or _bad_filter(end + process.stderr_bytes)
+                        or packers_hindrance(end)
                         or failure_of("serve the fetch", returncode, process.stderr_tail, path)
                     )
                     # What git says to the client of a request that it refuses is the whole answer.
-                    if returncode < 0 or sent == 0 or isinstance(failure, Corrupt):
+                    if returncode < 0 or sent == 0 or isinstance(failure, Corrupt | Hindered):
                         raise failure
                 if refusal:
                     yield refusal
