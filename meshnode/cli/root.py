@@ -23,6 +23,8 @@ from meshnode.cli.outcome import CommandError, ExitCode, exit_code_of, format_er
 
 TRACEBACK: Final = "MESHNODE_TRACEBACK"
 """Environment variable: set, a defect shows its traceback."""
+_UNDECODED: Final = "surrogates not allowed"
+"""Why a word cannot be sent that Python could not decode when it was typed."""
 
 _COMMANDS: Final[dict[str, tuple[str, str]]] = {
     "up": ("meshnode.cli.up:up", "Make and start a cluster on this machine."),
@@ -93,6 +95,10 @@ class CommandTable(click.Group):
         except (click.ClickException, click.exceptions.Exit, click.Abort):
             raise
         except Exception as error:  # noqa: BLE001 - the outermost frame: a user never meets a traceback
+            if isinstance(error, UnicodeEncodeError) and error.reason == _UNDECODED:
+                _leave(
+                    f"error: {error.object[:100]!a} is not in the encoding of the locale; set LC_ALL", ExitCode.USAGE
+                )
             if os.environ.get(TRACEBACK):
                 traceback.print_exc()
             _leave(

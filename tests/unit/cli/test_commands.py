@@ -448,6 +448,12 @@ def test_a_caller_the_cluster_does_not_know_is_told_so(scene: Scene, tmp_path: P
     assert "UNAUTHENTICATED key is not known" in result.stderr
 
 
+@pytest.mark.parametrize("words", [("repo", "list", "--prefix"), ("node", "drain"), ("repo", "log", "a/b", "--user")])
+def test_a_word_in_another_encoding_is_refused_with_that_cause(scene: Scene, words: tuple[str, ...]) -> None:
+    result = scene.run(*words, os.fsdecode(b"gr\xfcn"))
+    assert (result.exit_code, "is not in the encoding of the locale" in result.stderr) == (2, True), result.stderr
+
+
 def test_no_node_running_is_told_in_one_line(layout: Layout, base_port: int) -> None:
     url = f"sqlite://{layout.sqlite_file}"
     blueprint = plan_local_cluster(layout, node_count=3, base_port=base_port, catalog_url=url)
