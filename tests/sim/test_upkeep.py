@@ -393,6 +393,26 @@ def test_every_replica_gets_its_one_pack_however_long_the_others_have_the_turn(t
     play(story, count=0)
 
 
+def test_a_replica_that_could_not_have_its_one_pack_when_the_flood_ended_gets_it_later() -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper, key = cluster.engine("n1").upkeeper, await key_of(cluster)
+        for one in packs.values():
+            one.took_ms = 100
+            one.add(10 * AT_REST_OBJECTS)
+        await push(cluster, packs, each_ms=AT_REST_MS // 2, for_ms=50 * AT_REST_MS, size=AT_REST_OBJECTS // 50)
+        upkeeper.activity.note_damaged(key)
+        await cluster.clock.sleep(2 * upkeeper.settings.interval_ms)
+        assert [one.count == 1 for one in packs.values()] == [False, True, True]
+        upkeeper.activity.end_trouble(key, Trouble.DAMAGED)
+        await cluster.clock.sleep(4 * upkeeper.settings.interval_ms)
+        assert packs["n1"].count == 1
+        packs["n1"].looks = 0
+        await cluster.clock.sleep(14 * upkeeper.settings.interval_ms)
+        assert packs["n1"].looks == 0
+
+    play(story, count=0)
+
+
 def test_a_few_heavy_packs_are_combined_after_the_next_look_unless_more_keep_coming() -> None:
     """Below `packs_min` and with few objects they stayed for ever."""
 

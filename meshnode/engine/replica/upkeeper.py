@@ -75,6 +75,8 @@ AT_REST_MS: Final = 2_000
 """Time without a new pack after which a flood of them is taken to be over."""
 AT_REST_BUSY_MS: Final = 60_000
 """The same while the node is busy with writes to others: what is done at rest is for clones, and would take from those."""
+AT_REST_PASSES: Final = (1, 4, 16, 64, 256, 1_024)
+"""After so many times `upkeep.interval_ms` a look at rest that led to nothing is made again: it may fail late, and each time."""
 GRAPH_PACKS: Final = 240
 """Packs that are combined before the commit graph is written again: git reads what it does not hold from the objects."""
 
@@ -96,6 +98,8 @@ class Upkeeper:
     """Packs that the last look found, or left; one that is forgotten has the next pack looked at."""
     _postponed: set[ReplicaKey] = field(default_factory=set, init=False)
     """Replicas whose last look led to nothing: no turn, no room, a repair."""
+    _unrested: dict[ReplicaKey, int] = field(default_factory=dict, init=False)
+    """Passes since that happened to a look at rest; no other look makes one pack of all."""
     _waiting: set[ReplicaKey] = field(default_factory=set, init=False)
     """Replicas that wait for their turn."""
     _busy: dict[ReplicaKey, list[Sequence[PackFacts]]] = field(default_factory=dict, init=False)
@@ -163,6 +167,10 @@ class Upkeeper:
         """Look at the replicas that were written to."""
         while True:
             await elapse(self.site.clock, lambda: self.settings.interval_ms)
+            self._unrested = {key: passes + 1 for key, passes in self._unrested.items() if passes < AT_REST_PASSES[-1]}
+            for key, passes in self._unrested.items():
+                if passes in AT_REST_PASSES:
+                    self._await_rest(key)
             await self._look_at([*self._new.keys() | self._postponed], REST_FACTOR)
 
     async def _look_at_all_forever(self) -> None:
@@ -197,6 +205,10 @@ class Upkeeper:
                 await self.site.clock.sleep(AT_REST_MS)
             del self._flooded[key]
             await self._keep_up(key, is_at_rest=True)
+            if key in self._postponed:
+                self._unrested.setdefault(key, 0)
+            else:
+                self._unrested.pop(key, None)
 
         if key not in self._flooded:
             self._flooded[key] = True
