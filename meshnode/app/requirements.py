@@ -21,8 +21,11 @@ async def check_machine() -> None:
         if error.errno in NOT_GIVEN:
             raise InvalidRequest(str(error.strerror)) from error
     try:
-        said = (await GitCommands().run(["--version"], git_dir=None)).stdout.decode(errors="replace")
+        done = await GitCommands().run(["--version"], git_dir=None)
     except (DeadlineExceeded, Hindered, Overloaded):
         return
-    if is_too_old(said):
+    if done.returncode > 0:
+        complaint = done.stderr.decode(errors="replace").strip()[-300:]
+        raise InvalidRequest("git does not run; of the node's environment it is given PATH alone", complaint=complaint)
+    if is_too_old(said := done.stdout.decode(errors="replace")):
         raise InvalidRequest(f"git is too old; {INSTALL_GIT}", found=said.strip()[:100])

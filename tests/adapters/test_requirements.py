@@ -26,24 +26,25 @@ main()
 
 
 @pytest.mark.parametrize(
-    ("script", "is_refused"),
+    ("script", "reason"),
     [
-        ("echo git version 2.34.1", True),
-        ("echo git version 2.9.5", True),
-        ("echo git version 2.39.0", False),
-        ("echo git version 3.0.0.rc1", False),
-        ("echo something else", False),
-        ("kill -KILL $$", False),
+        ("echo git version 2.34.1", "install git 2.39 or newer"),
+        ("echo git version 2.9.5", "install git 2.39 or newer"),
+        ("echo libpcre2 not found >&2; exit 127", "git does not run.*libpcre2"),
+        ("echo git version 2.39.0", ""),
+        ("echo git version 3.0.0.rc1", ""),
+        ("echo something else", ""),
+        ("kill -KILL $$", ""),
     ],
 )
-async def test_only_a_git_that_says_it_is_old_is_refused(
-    script: str, is_refused: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_only_a_git_that_is_old_or_does_not_run_is_refused(
+    script: str, reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "git").write_text(f"#!/bin/sh\n{script}\n")
     (tmp_path / "git").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    if is_refused:
-        with pytest.raises(InvalidRequest, match=r"install git 2\.39 or newer"):
+    if reason:
+        with pytest.raises(InvalidRequest, match=reason):
             await check_machine()
     else:
         await check_machine()
