@@ -5,6 +5,7 @@ from __future__ import annotations
 import ctypes
 import os
 import signal
+import site
 import subprocess
 import sys
 from collections.abc import Mapping
@@ -23,7 +24,8 @@ def module_command(name: str, *args: str) -> list[str]:
 
 def module_environment() -> dict[str, str]:
     """That of this process, with the way to this package."""
-    paths = os.pathsep.join(filter(None, [_HOME, os.environ.get("PYTHONPATH")]))
+    home = "" if _HOME in site.getsitepackages() else _HOME  # else all that is installed would come before Python's own
+    paths = os.pathsep.join(filter(None, [home, os.environ.get("PYTHONPATH")]))
     return {**os.environ, "PYTHONPATH": paths, "GRPC_ENABLE_FORK_SUPPORT": "0"}
 
 
