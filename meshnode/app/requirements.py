@@ -5,12 +5,15 @@ Only what lasts is refused: a service manager does not start it again after that
 
 from __future__ import annotations
 
+import logging
 import os
 
 from meshnode.base.errors import DeadlineExceeded, Hindered, InvalidRequest, Overloaded
 from meshnode.git.process.command import GitCommands
-from meshnode.git.process.version import INSTALL_GIT, is_too_old
+from meshnode.git.process.version import GIT_MIN, GIT_SYNCING, INSTALL_GIT, parse_version
 from meshnode.linux import NOT_GIVEN, pidfd_open
+
+log = logging.getLogger("meshnode.app")
 
 
 async def check_machine() -> None:
@@ -27,5 +30,9 @@ async def check_machine() -> None:
     if done.returncode > 0:
         complaint = done.stderr.decode(errors="replace").strip()[-300:]
         raise InvalidRequest("git does not run; of the node's environment it is given PATH alone", complaint=complaint)
-    if is_too_old(said := done.stdout.decode(errors="replace")):
-        raise InvalidRequest(f"git is too old; {INSTALL_GIT}", found=said.strip()[:100])
+    said = done.stdout.decode(errors="replace").strip()[:100]
+    version = parse_version(said) or GIT_MIN
+    if version < GIT_SYNCING:
+        raise InvalidRequest(f"git is too old to make references durable; {INSTALL_GIT}", found=said)
+    if version < GIT_MIN:
+        log.warning("old_git", extra={"found": said, "advice": INSTALL_GIT})

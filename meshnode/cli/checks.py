@@ -32,7 +32,7 @@ from meshnode.config import CatalogSettings, Config, TlsSettings
 from meshnode.core.cluster import ClusterSettings, decode_settings
 from meshnode.core.keys import CLUSTER, NODES
 from meshnode.core.nodes import Node, decode_node
-from meshnode.git.process.version import INSTALL_GIT, is_too_old
+from meshnode.git.process.version import GIT_MIN, INSTALL_GIT, parse_version
 from meshnode.presence import is_there
 
 PYTHON_MIN: Final = (3, 11)
@@ -98,10 +98,10 @@ def check_git(program: str = "git") -> Check:
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         return Check("git", Status.FAIL, f"{path} does not run: {error}", "repair the installation of git")
-    is_old = is_too_old(done.stdout)
-    if is_old is None:
+    version = parse_version(done.stdout)
+    if version is None:
         return Check("git", Status.FAIL, f"{path} says no version", "repair the installation of git")
-    if is_old:
+    if version < GIT_MIN:
         return Check("git", Status.FAIL, done.stdout.strip(), INSTALL_GIT)
     return Check("git", Status.OK, done.stdout.strip())
 

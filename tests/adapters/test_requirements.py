@@ -28,9 +28,10 @@ main()
 @pytest.mark.parametrize(
     ("script", "reason"),
     [
-        ("echo git version 2.34.1", "install git 2.39 or newer"),
+        ("echo git version 2.35.8", "install git 2.39 or newer"),
         ("echo git version 2.9.5", "install git 2.39 or newer"),
         ("echo libpcre2 not found >&2; exit 127", "git does not run.*libpcre2"),
+        ("echo git version 2.36.0", ""),
         ("echo git version 2.39.0", ""),
         ("echo git version 3.0.0.rc1", ""),
         ("echo something else", ""),
@@ -38,7 +39,7 @@ main()
     ],
 )
 async def test_only_a_git_that_is_old_or_does_not_run_is_refused(
-    script: str, reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    script: str, reason: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "git").write_text(f"#!/bin/sh\n{script}\n")
     (tmp_path / "git").chmod(0o755)
@@ -48,6 +49,7 @@ async def test_only_a_git_that_is_old_or_does_not_run_is_refused(
             await check_machine()
     else:
         await check_machine()
+        assert ("old_git" in caplog.messages) == ("2.36" in script)
 
 
 def test_a_node_does_not_start_on_a_kernel_without_pidfd(tmp_path: Path) -> None:
