@@ -20,6 +20,7 @@ from meshnode.git.disk.names import find_names
 from meshnode.git.replica.absent import lone_packs
 from meshnode.git.replica.exchange import end_exchanges
 from meshnode.git.replica.left_locks import CHANGES, HOUSEKEEPING, remove_left_locks
+from meshnode.git.replica.legacy_names import rename_to_utf8
 from meshnode.git.replica.replica_files import FILLING, ReplicaFiles
 from meshnode.presence import is_there
 
@@ -99,7 +100,8 @@ def sweep(layout: Layout, left: Collection[Path]) -> None:
 
 
 def tidy_after_crash(layout: Layout, key: ReplicaKey) -> None:
-    """Remove lock and temporary files, git's and ours, of an earlier run of this node; end what it was exchanging.
+    """Remove lock and temporary files, git's and ours, of an earlier run of this node; end what it was exchanging, and
+    rename what an older program has misspelled.
 
     A sync that was interrupted may have moved in half a pack. Raises Corrupt.
     """
@@ -110,6 +112,7 @@ def tidy_after_crash(layout: Layout, key: ReplicaKey) -> None:
     for path in find_names(git_dir, _TEMPORARY):
         remove_tree(path)
     end_exchanges(git_dir)
+    rename_to_utf8(git_dir)
     if is_there(git_dir / "mesh" / FILLING):
         for path in lone_packs(git_dir):
             durable.unlink(path)
