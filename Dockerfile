@@ -33,8 +33,8 @@ VOLUME /data
 # 7777 gRPC, 7780 smart HTTP, health and metrics
 EXPOSE 7777 7780
 HEALTHCHECK --interval=10s --timeout=5s --start-period=20s --retries=3 \
-    CMD for scheme in http https; do \
-        no_proxy='*' python3 -c "import ssl, urllib.request as u; u.urlopen('$scheme://127.0.0.1:7780/readyz', timeout=2, \
+    CMD for node in http://127.0.0.1 https://127.0.0.1 'http://[::1]' 'https://[::1]'; do \
+        no_proxy='*' python3 -c "import ssl, urllib.request as u; u.urlopen('$node:7780/readyz', timeout=2, \
             context=ssl._create_unverified_context())" 2>/dev/null && exit 0; \
     done; exit 1
 # tini passes signals on and reaps what a dying git leaves; a stop waits for requests in flight (limits.drain_ms)

@@ -163,10 +163,10 @@ def _differences(specs: Sequence[NodeSpec], listed: Sequence[Node]) -> Iterator[
 
 def _plan_node(layout: Layout, node: NodeSpec, data_path: Path | None) -> NodeBlueprint:
     node_id = parse_node_id(node.name)
-    everywhere = "[::]" if "[" in node.grpc + node.http else "0.0.0.0"  # noqa: S104 - a node is there to be called
+    everywhere = "[::]" if "[" in node.http else "0.0.0.0"  # noqa: S104 - gRPC takes either for both families
     return NodeBlueprint(
         node=node_id,
-        listen_grpc=f"{everywhere}:{node.grpc.rpartition(':')[2]}",
+        listen_grpc=f"0.0.0.0:{node.grpc.rpartition(':')[2]}",
         listen_http=f"{everywhere}:{urlsplit(node.http).port or _HTTP_PORT}",
         grpc=node.grpc,
         http=node.http,

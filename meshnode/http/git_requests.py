@@ -79,8 +79,7 @@ class GitRequests:
     async def handle(self, request: web.BaseRequest, writer: ReplyWriter) -> web.StreamResponse:
         """Answer one request and write its line to the log; whatever happens, nothing is left running."""
         request_id = os.urandom(16).hex()
-        peer = (request.remote or "").removeprefix("::ffff:")  # IPv4 at a socket of IPv6
-        line = AccessLine(peer=peer, own=self._own, served_by=self._own, request_id=request_id)
+        line = AccessLine(peer=request.remote or "", own=self._own, served_by=self._own, request_id=request_id)
         exchange = _Exchange(request, writer, line)
         with (
             bound(request_id=request_id),

@@ -32,19 +32,10 @@ class Listener:
         self._sockets: list[socket.socket] = []
 
     async def listen(self, host: str, port: int, *, unread_ms: int) -> int:
-        """The port. The kernel ends a connection whose client takes no byte for `unread_ms`. Raises OSError, with nothing left open.
-
-        `::` is every address, of IPv4 too, as for gRPC; the loop would take IPv6 alone.
-        """
+        """The port. The kernel ends a connection whose client takes no byte for `unread_ms`. Raises OSError, with nothing left open."""
         try:
-            if host == "::":
-                self._sockets.append(socket.socket(socket.AF_INET6))
-                self._sockets[0].setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-                self._sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                self._sockets[0].bind((host, port))
-            else:
-                async with await self._loop.create_server(asyncio.Protocol, host, port, start_serving=False) as server:
-                    self._sockets.extend(socket.socket(fileno=os.dup(bound.fileno())) for bound in server.sockets)
+            async with await self._loop.create_server(asyncio.Protocol, host, port, start_serving=False) as server:
+                self._sockets.extend(socket.socket(fileno=os.dup(bound.fileno())) for bound in server.sockets)
             for listening in self._sockets:
                 listening.setblocking(False)
                 listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, unread_ms)

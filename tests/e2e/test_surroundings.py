@@ -140,23 +140,27 @@ def test_a_sidecar_in_an_old_locale_finds_folders_and_branches_by_their_names(
         sidecar.kill()
 
 
-def test_http_at_every_address_of_ipv6_is_at_those_of_ipv4_too(tmp_path: Path) -> None:
+def test_a_node_that_is_given_addresses_of_ipv6_serves_there(tmp_path: Path) -> None:
     """In a network of its own, since the node listens everywhere."""
     script = """
         ip link set lo up
         "$0" -m meshnode init-cluster --output "$1" --catalog "sqlite://$1/catalog.db" --allow-plaintext \
             --node 'n1=[::1]:7777,http://[::1]:7780'
         "$0" -m meshnode serve --config "$1/n1/meshnode.toml" 2> "$1/n1/node.log" &
-        "$0" -c 'from tests.e2e.cluster import Cluster; Cluster(None, base_port=7777).wait_ready(1)'
+        "$0" -c "$2"
         "$0" -m meshnode repo create team/app --data "$1"
         token=$("$0" -m meshnode token create-user --user ann --data "$1" | tail -n 1)
         git ls-remote "http://ann:$token@[::1]:7780/team/app.git"
-        git ls-remote "http://ann:$token@127.0.0.1:7780/team/app.git"
+        if git ls-remote "http://ann:$token@127.0.0.1:7780/team/app.git"; then exit 1; fi
         kill $! && wait $!
     """
+    wait = (
+        "from tests.e2e.raw import send; from tests.e2e.waiting import wait_until; "
+        "wait_until(lambda: send(7780, 'GET', '/readyz', host='::1').status == 200, deadline_s=60)"
+    )
     alone = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
     done = subprocess.run(
-        [*alone, "sh", "-ec", script, sys.executable, str(tmp_path / "mesh")],
+        [*alone, "sh", "-ec", script, sys.executable, str(tmp_path / "mesh"), wait],
         cwd=ROOT,
         env={**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"},
         capture_output=True,
@@ -166,4 +170,4 @@ def test_http_at_every_address_of_ipv6_is_at_those_of_ipv4_too(tmp_path: Path) -
     )
     assert done.returncode == 0, done.stderr
     lines = (tmp_path / "mesh/n1/node.log").read_text().splitlines()
-    assert {json.loads(line)["peer"] for line in lines if "info-refs" in line} == {"::1", "127.0.0.1"}
+    assert {json.loads(line)["peer"] for line in lines if "info-refs" in line} == {"::1"}
