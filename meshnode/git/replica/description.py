@@ -29,6 +29,7 @@ from meshnode.git.disk.redo_segments import read_entries
 from meshnode.git.replica.history import History
 from meshnode.git.replica.inheritance import is_begun
 from meshnode.git.replica.journal import read_journal
+from meshnode.git.replica.legacy_names import name_meant
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import FILLING
 from meshnode.git.replica.state import decode_state, state_after
@@ -116,7 +117,7 @@ def describe_replica(repository: Path, key: ReplicaKey) -> ReplicaAccount:
         prepared=tuple(round_ for round_ in prepared if round_.round_id != state.round_id),
     )
     try:
-        refs = read_refs(repository, state.object_format).refs
+        refs = read_refs(repository, state.object_format, spell=name_meant).refs
     except Corrupt as damage:
         return replace(account, trouble="; ".join([*trouble, str(damage)]))
     begun = _begun(repository, account, refs)

@@ -35,6 +35,11 @@ def rename_to_utf8(git_dir: Path) -> None:
             sync_directory(top.parent)
 
 
+def name_meant(file: str) -> str:
+    """The reference that a loose file stands for; for who reads a disk and may change nothing."""
+    return _respelled(file, locale.getencoding()) or file
+
+
 def _respelled(name: str, encoding: str) -> str:
     raw = os.fsencode(name)
     for tried in ("utf-8", encoding):

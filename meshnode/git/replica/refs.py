@@ -13,7 +13,7 @@ import errno
 import os
 import re
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
@@ -55,10 +55,13 @@ class DiskRefs:
     """References that may be to annotated tags; the files do not say."""
 
 
-def read_refs(git_dir: Path, object_format: str) -> DiskRefs:
-    """Read every reference of a repository. Raises Corrupt where a file holds no reference."""
+def read_refs(git_dir: Path, object_format: str, *, spell: Callable[[str], str] = str) -> DiskRefs:
+    """Read every reference of a repository; `spell` gives the name that a loose file stands for.
+
+    Raises Corrupt where a file holds no reference.
+    """
     hex_id = _HEX[object_format]
-    loose = dict(_loose_values(git_dir, "refs"))
+    loose = dict(_loose_values(git_dir, spell))
     result = DiskRefs()
     _read_packed(git_dir, hex_id, loose, result)
     for name, text in loose.items():
@@ -224,14 +227,16 @@ def remove_locks(git_dir: Path, names: Collection[RefName]) -> None:
             durable.unlink(git_dir / name, is_missing_fine=True)
 
 
-def _loose_values(git_dir: Path, directory: str) -> Iterator[tuple[RefName, str]]:
-    for name in _loose_names(git_dir, directory):
-        text = _read_text(git_dir / name)
+def _loose_values(git_dir: Path, spell: Callable[[str], str]) -> Iterator[tuple[RefName, str]]:
+    for file in _loose_names(git_dir, "refs", spell=spell):
+        text = _read_text(git_dir / file)
         if text is not None:
-            yield name, text
+            yield RefName(spell(file)), text
 
 
-def _loose_names(git_dir: Path, directory: str, *, has_empty: bool = False) -> Iterator[RefName]:
+def _loose_names(
+    git_dir: Path, directory: str, *, has_empty: bool = False, spell: Callable[[str], str] = str
+) -> Iterator[RefName]:
     """`has_empty`: with the directories that `list_loose` finds empty."""
     try:
         entries = list(os.scandir(git_dir / directory))
@@ -242,9 +247,9 @@ def _loose_names(git_dir: Path, directory: str, *, has_empty: bool = False) -> I
     for entry in entries:
         name = f"{directory}/{entry.name}"
         if not name.isascii():
-            _check_utf8(name)
+            _check_utf8(spell(name))
         if entry.is_dir(follow_symlinks=False):
-            yield from _loose_names(git_dir, name, has_empty=has_empty)
+            yield from _loose_names(git_dir, name, has_empty=has_empty, spell=spell)
         elif not name.endswith(".lock"):
             yield RefName(name)
 

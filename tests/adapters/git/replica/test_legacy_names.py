@@ -12,7 +12,7 @@ from meshnode.base.errors import Corrupt
 from meshnode.base.ids import PartitionId, RepositoryId
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.layout import Layout
-from meshnode.git.replica.legacy_names import rename_to_utf8
+from meshnode.git.replica.legacy_names import name_meant, rename_to_utf8
 from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.removal import tidy_after_crash
 from tests.adapters.git.sample import git
@@ -38,9 +38,11 @@ def test_each_keeps_its_value(encoding: str, word: str, tmp_path: Path, monkeypa
     with pytest.raises(Corrupt):
         read_refs(git_dir, "sha1")
     monkeypatch.setattr(locale, "getencoding", lambda: encoding)
+    unrenamed = read_refs(git_dir, "sha1", spell=name_meant).refs
     for _ in range(2):
         tidy_after_crash(layout, key)
         refs = read_refs(git_dir, "sha1").refs
+        assert refs == unrenamed
         assert [int(refs.pop(name), 16) for name in old + right] == [0, 1, 2, 3, 4]
         assert list(refs) == ["HEAD"]
 
