@@ -171,3 +171,27 @@ def test_a_node_that_is_given_addresses_of_ipv6_serves_there(tmp_path: Path) -> 
     assert done.returncode == 0, done.stderr
     lines = (tmp_path / "mesh/n1/node.log").read_text().splitlines()
     assert {json.loads(line)["peer"] for line in lines if "info-refs" in line} == {"::1"}
+
+
+def test_a_sidecar_whose_git_meets_a_limit_tells_of_no_corruption(
+    tmp_path: Path, work: Path, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    git("clone", "--quiet", "--bare", str(work), str(tmp_path / "old/app.git"))
+    programs = tmp_path / "bin"
+    programs.mkdir()
+    for name, script in {
+        "git": f'exec {shutil.which("git")} -c uploadpack.packObjectsHook={programs}/packer "$@"',
+        "packer": "cat > /dev/null; echo fatal: unable to create thread: Resource temporarily unavailable >&2; exit 128",
+    }.items():
+        (programs / name).write_text(f"#!/bin/sh\n{script}\n")
+        (programs / name).chmod(0o755)
+    sidecar = Sidecar(tmp_path / "old", tmp_path / "sidecar", cluster.data)
+    try:
+        with monkeypatch.context() as patch:
+            patch.setenv("PATH", str(programs), prepend=os.pathsep)
+            sidecar.start()
+        told = git("clone", sidecar.url("app"), str(tmp_path / "copy"), check=False).stderr
+    finally:
+        sidecar.kill()
+    assert "git met a limit" in told
+    assert "corruption" not in told

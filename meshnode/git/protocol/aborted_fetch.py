@@ -16,6 +16,8 @@ from meshnode.base.errors import Hindered, MeshError
 from meshnode.git.process.failure import hindrance_of
 from meshnode.git.process.pktline import Band, format_band
 
+END_BYTES: Final = 8 << 10
+"""How much of an answer's end holds git's last words."""
 _WORDS: Final = b"aborting due to possible repository corruption on the remote side."
 _ABORTS: Final = (format_band(Band.FATAL, _WORDS + b"\0"), format_band(Band.FATAL, _WORDS))
 """Newer gits send no NUL."""

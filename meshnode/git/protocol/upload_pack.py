@@ -32,7 +32,7 @@ from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import failure_of
 from meshnode.git.process.pktline import Marker, PacketReader
 from meshnode.git.process.running import GitProcess
-from meshnode.git.protocol.aborted_fetch import packers_hindrance, with_true_cause
+from meshnode.git.protocol.aborted_fetch import END_BYTES, packers_hindrance, with_true_cause
 from meshnode.git.protocol.advertisement import format_upload_advertisement
 from meshnode.git.protocol.fetch_request import (
     REQUEST_BYTES_MAX,
@@ -56,8 +56,6 @@ CACHE_BYTES_MAX: Final = 64 << 20
 """Rendered references kept in memory by one node."""
 _NOT_OURS: Final = re.compile(r"not our ref ([0-9a-f]{40,64})")
 _NO_PATTERNS: Final = re.compile(rb"fatal: unable to (?:access sparse blob|parse sparse filter data) in ")
-_END_BYTES: Final = 8 << 10
-"""How much of an answer's end holds git's last words."""
 _CONFIG: Final = ("uploadpack.allowFilter=true", "uploadpack.allowAnySHA1InWant=true")
 """Lets a partial clone fetch the objects that it left out by protocol 0 and 1 too; protocol 2 always does."""
 _FETCH_CONFIG: Final = (*_CONFIG, "pack.window=4")
@@ -189,7 +187,7 @@ class UploadPackProtocol:
                     else:
                         yield chunk
                     sent += len(chunk)
-                    end = end[-_END_BYTES:] + chunk[-_END_BYTES:]
+                    end = end[-END_BYTES:] + chunk[-END_BYTES:]
                 returncode = await process.wait()
                 if pump.done():
                     await pump

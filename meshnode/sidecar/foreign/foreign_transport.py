@@ -27,7 +27,7 @@ from meshnode.git.disk.files import on_disk, sync_directory
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import failure_of
 from meshnode.git.process.running import GitProcess
-from meshnode.git.protocol.aborted_fetch import with_true_cause
+from meshnode.git.protocol.aborted_fetch import END_BYTES, packers_hindrance, with_true_cause
 from meshnode.ports import GitService, PushProtocol, TransportReply, TransportRequest
 from meshnode.presence import is_directory
 from meshnode.sidecar.foreign.repositories import ForeignRepositories
@@ -139,14 +139,17 @@ class ForeignTransport:
             # Owned by this generator: it ends before the process is left.
             pump = None if body is None else asyncio.create_task(_pump(process, body, is_push=work.is_push))
             try:
-                sent = 0
+                sent, end = 0, b""
                 while chunk := await (process.read if sent < _EAGER_BYTES else process.read_bulk)(CHUNK_BYTES):
                     sent += len(chunk)
+                    end = end[-END_BYTES:] + chunk[-END_BYTES:]
                     yield chunk
                 returncode = await process.wait()
                 if pump is not None and pump.done():
                     await pump
                 if returncode != 0:
+                    if not work.is_push and (hindrance := packers_hindrance(end)):
+                        raise hindrance
                     failure = failure_of("serve the request", returncode, process.stderr_tail, opened.git_dir)
                     # What git says to the client of a request that it refuses is the whole answer.
                     if returncode < 0 or sent == 0 or isinstance(failure, Corrupt):
