@@ -1,7 +1,7 @@
 """One node as a process: how its interpreter is set, until which signal it runs, and how it exits.
 
     catalog -> who this node is (`app/identity.py`) -> its parts, started (`app/node.py`)
-    SIGTERM, SIGINT: drain -> close -> catalog
+    SIGTERM, SIGINT, SIGHUP: drain -> close -> catalog
 
 Only here is uvloop the loop; processes are never spawned by it (docs/adr/0005).
 """
@@ -62,7 +62,7 @@ SETTLED_S: Final = 5.0
 
 
 def run_node(loaded: Loaded) -> int:
-    """Run a node until SIGTERM or SIGINT; the process's exit code. Raises InvalidRequest: as `with_absolute_paths`."""
+    """Run a node until `stop_signal`; the process's exit code. Raises InvalidRequest: as `with_absolute_paths`."""
     settings = LiveSettings(with_absolute_paths(loaded))
     configure_logging(settings.config.log.level, file=settings.config.log.file)
     commit = find_commit()  # may run git, which the loop must not wait for
@@ -135,10 +135,11 @@ async def _run_until(stopping: asyncio.Event) -> None:
 
 
 def stop_signal() -> asyncio.Event:
-    """An event that SIGTERM and SIGINT set; called inside the loop."""
+    """An event that SIGTERM, SIGINT and, unless `nohup` has it ignored, SIGHUP set; called inside the loop."""
     stopping = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, stopping.set)
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        if number is not signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:
+            asyncio.get_running_loop().add_signal_handler(number, stopping.set)
     return stopping
 
 

@@ -27,7 +27,7 @@ log = logging.getLogger(__name__)
 )
 @click.pass_context
 def serve(ctx: click.Context, config_file: Path) -> None:
-    """Run one node until SIGTERM or SIGINT; then it drains and stops."""
+    """Run one node until SIGTERM, SIGINT or SIGHUP; then it drains and stops."""
     loaded = load_settings(config_file, os.environ)
     use_utf8_paths(paths_as_variables(loaded.config))
     try:

@@ -1,7 +1,7 @@
 """One sidecar as a process.
 
 catalog file -> who this is -> parts -> both servers listen -> ready
-SIGTERM, SIGINT: HTTP finishes what is in flight -> gRPC does -> close
+SIGTERM, SIGINT, SIGHUP: HTTP finishes what is in flight -> gRPC does -> close
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _LOG: Final = logger("meshnode.sidecar")
 
 
 def run_sidecar(config: Config, places: Places, cluster: ClusterAccess | None, on_ready: Callable[[], None]) -> int:
-    """Run a sidecar until SIGTERM or SIGINT; the process's exit code. `on_ready` is called when it serves."""
+    """Run a sidecar until `stop_signal`; the process's exit code. `on_ready` is called when it serves."""
     configure_logging(config.log.level, file=config.log.file)
     commit = find_commit()  # may run git, which the loop must not wait for
     return run_server(lambda: _serve(config, places, cluster, commit, on_ready))

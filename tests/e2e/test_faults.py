@@ -206,7 +206,10 @@ def test_a_node_killed_in_the_middle_of_a_push_does_not_lose_or_invent_it(
     git("push", "--quiet", fragile.url(3, name), "refs/heads/main:refs/heads/big", cwd=bulky)
 
 
-def test_a_graceful_stop_lets_a_clone_in_flight_end(fragile: Cluster, name: str, bulky: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("end", [signal.SIGTERM, signal.SIGHUP], ids=["asked", "terminal closed"])
+def test_a_graceful_stop_lets_a_clone_in_flight_end(
+    end: int, fragile: Cluster, name: str, bulky: Path, tmp_path: Path
+) -> None:
     git("push", "--quiet", "--mirror", fragile.url(1, name), cwd=bulky)
     pid = fragile.pid(2)
     with (
@@ -227,7 +230,7 @@ def test_a_graceful_stop_lets_a_clone_in_flight_end(fragile: Cluster, name: str,
         ) as client,
     ):
         assert proxy.stalled.wait(60)
-        kill(pid, signal.SIGTERM)
+        kill(pid, end)
         wait_until(lambda: not fragile.is_ready(2), what="the node takes no new work")
         assert is_running(pid)
         proxy.resume()

@@ -6,6 +6,7 @@ import io
 import json
 import os
 import shutil
+import signal
 import socket
 import struct
 import subprocess
@@ -93,7 +94,7 @@ def test_a_node_undoes_what_its_parent_left_and_ignores_how_its_machine_is_set(t
     }.items():
         (etc / name).unlink(missing_ok=True)
         (etc / name).write_bytes(content)
-    script = 'mount --bind "$0" /etc && exec env --ignore-signal=CHLD --block-signal "$@" <&- >&- 2>&-'
+    script = 'mount --bind "$0" /etc && exec env --ignore-signal=CHLD,HUP --block-signal "$@" <&- >&- 2>&-'
     with running_cluster(tmp_path / "mesh", nodes=1) as cluster:
         cluster.down()
         serve = [sys.executable, "-m", "meshnode", "serve", "--config", str(cluster.node_path(1) / "meshnode.toml")]
@@ -101,6 +102,7 @@ def test_a_node_undoes_what_its_parent_left_and_ignores_how_its_machine_is_set(t
             try:
                 cluster.wait_ready(1)
                 assert {Path(f"/proc/{node.pid}/fd/{number}").readlink() for number in (0, 1, 2)} == {Path(os.devnull)}
+                node.send_signal(signal.SIGHUP)  # as under `nohup`
                 git("push", "--quiet", cluster.url(1, NAME), "main", cwd=work)
 
                 line = f"{ZERO} {'2' * 40} refs/notes/nothing\0report-status".encode()
