@@ -23,27 +23,27 @@ async def abstain(site: Site) -> None:
     """Return when nobody counts on this node any more. Waits for a catalog that does not answer."""
     while True:
         try:
-            if await _is_left(site):
-                return
+            return await _leave(site)
         except MeshError as error:
             log.warning("start_waits_for_catalog", extra={"error": str(error)})
         await site.clock.sleep(PAUSE_MS)
 
 
-async def _is_left(site: Site) -> bool:
+async def _leave(site: Site) -> None:
+    """Write and wait even where the agreement says it already.
+
+    It may have said so for a moment only; and whoever listed the nodes before this one joined may be about to turn positions on.
+    """
     (entry,) = await site.catalog.get([POSITIONS])
     if entry is None:
-        return True
+        return
     agreement = decode_agreement(entry.value)
-    without = agreement_without(agreement, site.own)
-    if without == agreement:
-        return True
-    write = Put(POSITIONS, encode_agreement(without))
+    write = Put(POSITIONS, encode_agreement(agreement_without(agreement, site.own)))
     if await site.catalog.transact([Compare(POSITIONS, entry.revision)], [write]) is None:
         raise CatalogUnavailable("the agreement on positions changed meanwhile")
     if agreement.is_on:
         log.warning(
             "positions_given_up", extra={"reason": "this node has no positions.url; set it, or turn reads.by back"}
         )
-    await site.clock.sleep(SURE_MS)
-    return True
+    if agreement.epoch:
+        await site.clock.sleep(SURE_MS)
