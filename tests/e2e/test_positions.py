@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
+import sqlite3
 import urllib.request
 from collections.abc import Iterator
+from contextlib import aclosing, closing
+from functools import partial
+from itertools import product
 from pathlib import Path
 
 import pytest
 
+from meshnode.client import Follow, acting_for
+from meshnode.core.positions import parse_position
+from meshnode.engine.positions.positions import entry_key
+from meshnode.v1 import operation_pb2, ref_pb2, repository_pb2
 from tests.contract.redis_server import RedisServer
+from tests.e2e.api.test_client import connect
 from tests.e2e.cluster import Cluster, git, running_cluster
 from tests.e2e.waiting import wait_until
 
@@ -61,6 +71,68 @@ def test_a_user_finds_what_they_pushed_at_any_node_without_the_catalog(cluster: 
         return any(share["way"] == "avoided" for share in cluster.json("cluster", "reads")["shares"])
 
     wait_until(do_reads_go_round_it, what="a read that comes to n2 is answered elsewhere")
+
+
+def believed(cluster: Cluster, subject: str) -> int | None:
+    """The generation that the subject's next read may stand on; None: it would be verified, as after any slow answer of the store."""
+    with closing(sqlite3.connect(cluster.data / "positions.db")) as store:
+        keys = [entry_key(epoch, subject, NAME) for (epoch,) in store.execute("SELECT epoch FROM epochs")]
+        found = [value for key, value in store.execute("SELECT key, value FROM entries") if key in keys]
+    seen = parse_position(found[0]).believed if found else None
+    logs = "".join(cluster.log(node) for node in cluster.numbers)
+    is_on = logs.count('"positions_kept"') > logs.count('"positions_given_up"')
+    return seen.generation if seen and is_on else None
+
+
+def test_nothing_older_than_the_api_has_told_is_believed(cluster: Cluster, work: Path) -> None:
+    git("push", "--quiet", cluster.url(1, NAME), "main", cwd=work)
+    author = operation_pb2.Person(name="Ann", email="ann@example.org")
+    commit = {"repository": NAME, "branch": "refs/heads/main", "author": author, "message": "m", "allow_empty": True}
+
+    async def read(mesh) -> bool:
+        await mesh.ref.get_default_branch(ref_pb2.GetDefaultBranchRequest(repository=NAME))
+        return all(believed(cluster, subject) for subject in ("ann", "app:operator"))
+
+    async def write(mesh) -> int:
+        return (await mesh.operation.create_commit(operation_pb2.CreateCommitRequest(**commit))).position.generation
+
+    async def upload(mesh) -> int:
+        header = operation_pb2.CommitFilesRequest(header=operation_pb2.CommitFilesHeader(**commit))
+        return (await mesh.operation.commit_files([header])).position.generation
+
+    async def download(mesh) -> int:
+        with acting_for("bob"):
+            await write(mesh)
+        cluster.wait_consistent(NAME)
+        request = repository_pb2.GetArchiveRequest(name=NAME, revision="main")
+        async with aclosing(mesh.repository.get_archive(request)) as parts:
+            return (await anext(parts)).position.generation
+
+    async def follow(mesh) -> int:
+        with acting_for("bob"):
+            made = (await mesh.operation.create_commit(operation_pb2.CreateCommitRequest(**commit))).position
+        points = {made.repository_id: made.generation - 1}
+        async with aclosing(aiter(mesh.watch(Follow(repository=NAME, points=points)))) as events:
+            return (await anext(events)).generation
+
+    async def rename(mesh) -> None:
+        await mesh.repository.rename(repository_pb2.RenameRequest(name=NAME, new_name="team/other"))
+
+    def as_ann(node: int, ask):
+        async def run():
+            async with connect(cluster, nodes=slice(node - 1, node)) as mesh:
+                with acting_for("ann"):
+                    return await ask(mesh)
+
+        return asyncio.run(run())
+
+    asks = [(write, "ann"), (upload, "ann"), (download, "ann"), (follow, "app:operator")]
+    for node, (ask_, subject) in product(cluster.numbers, asks):
+        wait_until(partial(as_ann, node, read), what="there are positions")
+        told = as_ann(node, ask_)
+        assert believed(cluster, subject) in (None, told), (node, ask_.__name__)
+    as_ann(1, rename)
+    assert believed(cluster, "ann") is None
 
 
 def test_nodes_say_that_redis_refuses_them_serve_on_and_take_a_corrected_password(work: Path, tmp_path: Path) -> None:
