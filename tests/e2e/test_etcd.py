@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +17,7 @@ from meshnode.core.keys import ONLINE
 from meshnode.core.nodes import decode_online
 from tests.contract.etcd_cluster import EtcdCluster
 from tests.e2e.cluster import Cluster, git, list_refs, running_cluster
+from tests.e2e.command import ROOT
 from tests.e2e.waiting import wait_until
 
 
@@ -121,3 +124,33 @@ def test_a_node_killed_over_etcd_heals(clustered: Cluster, name: str, work: Path
     clustered.start(2)
     clustered.wait_consistent(name)
     assert list_refs(clustered.url(2, name))["refs/heads/main"] == tip
+
+
+def test_a_node_that_starts_before_its_catalog_waits_for_it_and_can_be_stopped_meanwhile(
+    clustered: Cluster, etcd: EtcdCluster, tmp_path: Path
+) -> None:
+    for node in (2, 3):
+        clustered.stop(node)
+    for member in etcd.members:
+        member.kill()
+
+    def serve(node: int) -> subprocess.Popen[bytes]:
+        config, log = clustered.node_path(node) / "meshnode.toml", tmp_path / f"{node}.log"
+        with log.open("w") as file:
+            command = [sys.executable, "-m", "meshnode", "serve", "--config", str(config)]
+            process = started.enter_context(subprocess.Popen(command, cwd=ROOT, stderr=file))
+        started.callback(process.kill)
+        wait_until(lambda: "start_waits_for_catalog" in log.read_text(), deadline_s=60, what="it says why it waits")
+        return process
+
+    with contextlib.ExitStack() as started:
+        patient, stopped = serve(2), serve(3)
+        stopped.terminate()
+        assert stopped.wait(60) == 0
+        for member in etcd.members:
+            member.start()
+        clustered.wait_ready(2)
+        patient.terminate()
+        assert patient.wait(60) == 0
+    for node in (2, 3):
+        clustered.start(node)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import shutil
 import sqlite3
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -14,6 +16,7 @@ import pytest
 
 from meshnode.core.formats import LEVEL_NEWEST
 from tests.e2e.cluster import Cluster, find_base_port, git, list_refs, running_cluster
+from tests.e2e.command import ROOT
 from tests.e2e.waiting import wait_until
 
 
@@ -160,6 +163,29 @@ def test_a_restored_backup_is_noticed_and_brought_up_to_what_the_disks_have(
     assert list_refs(cluster.url(1, "team/detached"))["refs/heads/main"] == tip
     assert any("detached" in doubt for doubt in by_name(planned)["team/detached"]["doubts"])
     assert settings_version(cluster) == [2, 2, 2], "the start that came too early has left the nodes' notes alone"
+
+
+def test_a_node_stops_where_a_backup_is_restored_under_it(work: Path, tmp_path: Path) -> None:
+    with running_cluster(tmp_path / "mesh", nodes=1) as cluster:
+        git("push", "--quiet", cluster.url(1, "team/one"), "main", cwd=work)
+        cluster.down()
+        serve = [sys.executable, "-m", "meshnode", "serve", "--config", str(cluster.node_path(1) / "meshnode.toml")]
+        with (tmp_path / "log").open("w") as log, subprocess.Popen(serve, cwd=ROOT, stderr=log) as node:
+            try:
+                cluster.wait_ready(1)
+                copy_database(cluster.data / "catalog.db", tmp_path / "catalog.bak")
+                tip = commit(work, "after the backup")
+                git("push", "--quiet", cluster.url(1, "team/one"), "main", cwd=work)
+                cluster.meshnode("cluster", "settings", "set", "scrub.slots=2")
+                wait_until(lambda: settings_version(cluster) == [1], what="its watches are past the backup")
+                copy_database(tmp_path / "catalog.bak", cluster.data / "catalog.db")
+                assert node.wait(90) == 5
+            finally:
+                node.kill()
+        assert "catalog rebuild" in (tmp_path / "log").read_text().splitlines()[-1]
+        cluster.meshnode("catalog", "rebuild")
+        cluster.up()
+        assert list_refs(cluster.url(1, "team/one"))["refs/heads/main"] == tip
 
 
 def copy_database(source: Path, target: Path) -> None:
