@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import field
 from typing import Any, Final
@@ -168,17 +168,17 @@ class BackupRun:
         found: dict[str, _Before] = {}
         if last is not None:
             try:
-                _take(found, await library.read_list(last.repositories))
+                _take(found, lines_of(await library.read_list(last.repositories)))
             except (Corrupt, FileMissing) as error:
                 log.warning("backup_list_damaged", extra={"error": str(error)})  # everything is read anew
-        notes = sorted([file.name async for file in self.storage.list(PROGRESS)])
-        for name in notes:
+        for name in await library.notes():
             run = run_of(name)
             is_newer = last is None or run > last.id
             if (
                 is_newer and begun_ms(run) > self.clock.wall_ms() - PROGRESS_MS // 2
             ):  # `prune` leaves it alone till then
-                _take(found, await read_all(self.storage, name))
+                lines = lines_of(await read_all(self.storage, name))
+                _take(found, (line for line in lines if _decoded(line) is not None))  # notes have no checksum
         damaged = {
             part["file"] for one in found.values() if one.raw["name"] in self.options.anew for part in one.raw["parts"]
         } - {""}
@@ -333,7 +333,7 @@ class _Batch:
 
     async def _save(self, listed: backup_pb2.RepositoryState) -> None:
         before = self.before.get(listed.id)
-        old = _decoded(before)
+        old = None if before is None else _decoded(before.line)
         base = None if before is None or not before.is_believed else old
         try:
             saved: SavedRepository | None = await self.run.save(listed, base, self._root(listed))
@@ -373,8 +373,8 @@ class _Batch:
         await self.run.storage.put(f"{PROGRESS}{self.run.id}-{self._notes:05d}.jsonl", once(b"\n".join(lines)))
 
 
-def _take(found: dict[str, _Before], data: bytes) -> None:
-    for line in lines_of(data):
+def _take(found: dict[str, _Before], lines: Iterable[bytes]) -> None:
+    for line in lines:
         try:
             raw = json.loads(line)
             found[raw["id"]] = _Before(line, raw)
@@ -398,11 +398,9 @@ def _stands_at(part: StoredPart, listed: backup_pb2.RepositoryState) -> bool:
     return part.generation == listed.generation and part.refs_digest == listed.refs_digest
 
 
-def _decoded(before: _Before | None) -> SavedRepository | None:
-    if before is None:
-        return None
+def _decoded(line: bytes) -> SavedRepository | None:
     try:
-        return decode_repository(before.line, LISTS)
+        return decode_repository(line, LISTS)
     except Corrupt as error:
         log.warning("backup_line_damaged", extra={"error": str(error)})
         return None

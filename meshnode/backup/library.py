@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
@@ -40,6 +41,9 @@ AUDIT: Final = "audit/"
 PROGRESS: Final = "progress/"
 PROGRESS_MS: Final = 7 * 86_400_000
 """How long it is kept what a run had done that did not end."""
+BACKUP_ID: Final = r"\d{8}T\d{6}Z-[0-9a-f]{6}"
+_MANIFEST: Final = re.compile(rf"{BACKUPS}({BACKUP_ID})\.json")
+_NOTE: Final = re.compile(rf"{PROGRESS}{BACKUP_ID}-\d+\.jsonl")
 
 
 def new_backup_id(now_ms: int, chance: str, last: str = "") -> str:
@@ -120,10 +124,13 @@ class Library:
             ) from error
 
     async def names(self) -> list[str]:
-        """The ids of all backups, newest first."""
-        files = [file.name async for file in self.storage.list(BACKUPS)]
-        ids = (name.removeprefix(BACKUPS).removesuffix(".json") for name in files if name.endswith(".json"))
-        return sorted(ids, reverse=True)
+        """The ids of all backups, newest first. What another program left among them is none."""
+        found = [_MANIFEST.fullmatch(file.name) async for file in self.storage.list(BACKUPS)]
+        return sorted((one[1] for one in found if one), reverse=True)
+
+    async def notes(self) -> list[str]:
+        """The files in which runs have noted how far they were, oldest first."""
+        return sorted([file.name async for file in self.storage.list(PROGRESS) if _NOTE.fullmatch(file.name)])
 
     async def manifest(self, backup: str) -> Manifest:
         """One backup. Raises FileMissing, Corrupt."""
@@ -157,6 +164,8 @@ class Library:
         names = await self.names()
         if wanted in names:
             return await self.manifest(wanted)
+        if re.fullmatch(BACKUP_ID, wanted):
+            raise NotFound("there is no such backup", storage=self.storage.url, backup=wanted)
         until_ms = parse_time(wanted) + 999 if wanted else None
         for name in names:
             if until_ms is None or await self.begun_ms(name) <= until_ms:

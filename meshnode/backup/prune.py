@@ -12,6 +12,7 @@ from typing import Final
 
 from meshnode.backup.library import (
     AUDIT,
+    BACKUP_ID,
     BACKUPS,
     CLUSTER,
     LISTS,
@@ -29,7 +30,7 @@ from meshnode.base.quick_dataclass import dataclass
 
 UNFINISHED_MS: Final = 24 * 3_600_000
 """How long a backup may take before it notes how far it is."""
-_BACKUP: Final = re.compile(r"(?<![0-9A-Za-z])(\d{8}T\d{6}Z-[0-9a-f]{6})(?![0-9a-f])")
+_BACKUP: Final = re.compile(rf"(?<![0-9A-Za-z])({BACKUP_ID})(?![0-9a-f])")
 """Finds the id of a backup, which is in the name of each file but the marker."""
 
 
@@ -66,13 +67,13 @@ async def prune_backups(storage: Storage, *, keep: int, keep_ms: int, now_ms: in
             for repository in await library.repositories(manifest):
                 needed.update(part.file for part in repository.parts)
     unfinished: set[str] = set()
-    async for file in storage.list(PROGRESS):
-        run = run_of(file.name)
+    for note in await library.notes():
+        run = run_of(note)
         if begun_ms(run) >= now_ms - PROGRESS_MS:
             unfinished.update({run} - set(names))
-            needed.add(file.name)
-            for line in lines_of(await read_all(storage, file.name)):
-                needed.update(part.file for part in decode_repository(line, file.name).parts)
+            needed.add(note)
+            for line in lines_of(await read_all(storage, note)):
+                needed.update(part.file for part in decode_repository(line, note).parts)
     gone = [f"{BACKUPS}{name}.json" for name in names if name not in kept]
     size = 0
     files = []

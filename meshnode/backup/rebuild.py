@@ -5,15 +5,15 @@ git init --bare; for each part: git fetch --prune PART '+refs/*:refs/*'; git sym
 
 from __future__ import annotations
 
-import errno
-import os
+import hashlib
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from meshnode.backup.bundles import BundleTap, refs_digest
+from meshnode.backup.bundles import refs_digest
 from meshnode.backup.manifest import SavedRepository, StoredPart
 from meshnode.backup.storage import Storage
 from meshnode.base.errors import Corrupt, MeshError
@@ -23,19 +23,28 @@ from meshnode.git.process.command import GitCommands
 
 GIT_MS: Final = 6 * 3_600_000
 REFS_BYTES_MAX: Final = 256 << 20
+_NO_ROOM: Final = re.compile(
+    rb"(?m)^.*(?:No space left on device|Disk quota exceeded|Out of diskspace|couldn't write ').*"
+)
+"""Git has words of its own for a pack's index and for a reference that it cannot write."""
+
+
+class NoRoom(MeshError):
+    """The directory to restore in does not take a repository, which says nothing of the backup."""
 
 
 async def read_part(storage: Storage, part: StoredPart) -> AsyncIterator[bytes]:
     """A part's bytes. Raises Corrupt, before the last of them is handed out, where they are not what was stored."""
-    tap = BundleTap()
+    size, checksum = 0, hashlib.sha256()
     held = b""
     async for chunk in storage.read(part.file):
-        tap.feed(chunk)
+        size += len(chunk)
+        checksum.update(chunk)
         if held:
             yield held
         held = chunk
-    if (tap.size, tap.sha256) != (part.size, part.sha256):
-        raise Corrupt("a part of the backup is damaged", file=part.file, size=tap.size, expected=part.size)
+    if (size, checksum.hexdigest()) != (part.size, part.sha256):
+        raise Corrupt("a part of the backup is damaged", file=part.file, size=size, expected=part.size)
     if held:
         yield held
 
@@ -53,8 +62,7 @@ class Rebuilder:
         """A bare repository as it was with the first `parts` of its parts; it goes at the end.
 
         Raises:
-            Corrupt: a part is damaged, or what comes out is not what was saved. FileMissing, StorageFailed.
-            MeshError: there is no room to restore in, which says nothing of the backup.
+            Corrupt: a part is damaged, or what comes out is not what was saved. FileMissing, StorageFailed, NoRoom.
         """
         with TemporaryDirectory(dir=self._directory, prefix="restore-") as place:
             path = Path(place) / "repository.git"
@@ -95,13 +103,15 @@ class Rebuilder:
         except OSError as error:
             raise self._no_room(error.strerror or "") from error
 
-    def _no_room(self, cause: str) -> MeshError:
-        return MeshError("there is no room to restore a repository in", directory=str(self._directory), cause=cause)
+    def _no_room(self, cause: str) -> NoRoom:
+        return NoRoom("there is no room to restore a repository in", directory=str(self._directory), cause=cause)
 
     async def _run(self, git_dir: Path | None, *args: str) -> bytes:
         done = await self._git.run(args, git_dir=git_dir, deadline_ms=GIT_MS, stdout_bytes_max=REFS_BYTES_MAX)
         if done.returncode != 0:
-            if os.strerror(errno.ENOSPC).encode() in done.stderr:
+            if found := _NO_ROOM.search(done.stderr):
+                raise self._no_room(_last_line(found[0]))
+            if git_dir is None:  # nothing of the backup was read yet
                 raise self._no_room(_last_line(done.stderr))
             raise Corrupt("git cannot restore a part of the backup", command=args[0], detail=_last_line(done.stderr))
         return done.stdout

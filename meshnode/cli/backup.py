@@ -16,12 +16,13 @@ from meshnode.backup.library import Library
 from meshnode.backup.manifest import Manifest, StoredPart
 from meshnode.backup.pace import stand_back
 from meshnode.backup.prune import prune_backups
+from meshnode.backup.rebuild import NoRoom
 from meshnode.backup.restore import Restorer, find_repository
 from meshnode.backup.source import ClusterSource
-from meshnode.backup.storage import StorageFailed
+from meshnode.backup.storage import FileMissing, StorageFailed
 from meshnode.backup.targets import open_storage
 from meshnode.backup.verify import verify_backup
-from meshnode.base.errors import Corrupt
+from meshnode.base.errors import Corrupt, NewerFormat, NotFound
 from meshnode.base.ids import RepositoryName
 from meshnode.cli.client import signer_of
 from meshnode.cli.durations import DurationType
@@ -35,6 +36,8 @@ from meshnode.engine.ground.system import SystemClock, SystemEntropy
 T = TypeVar("T")
 
 MIB: Final = 1 << 20
+_DAMAGE_ADVICE: Final = "`meshnode backup list` shows others for --backup; `meshnode backup create --full` begins anew"
+_PRUNE_ADVICE: Final = "nothing was deleted; to give a damaged backup up, delete its file in backups/ or progress/"
 _STORAGE: Final = click.argument("storage", metavar="TARGET")
 _WHICH: Final = click.option(
     "--backup",
@@ -77,7 +80,7 @@ def create(
         )
         return await work.run(), work.read
 
-    with progress(f"saving the cluster to {storage}"):
+    with _storage_errors(), progress(f"saving the cluster to {storage}"):
         manifest, read = _with_source(target, run)
     if is_json:
         print_json({**_describe(manifest), "read": read})
@@ -109,6 +112,8 @@ def list_backups(storage: str, limit: int, *, is_json: bool) -> None:
         for name in (await library.names())[:limit]:
             try:
                 found.append(await library.manifest(name))
+            except NewerFormat:
+                raise
             except Corrupt:
                 found.append(name)
         return found
@@ -161,7 +166,7 @@ def verify(
             directory=scratch,
         )
 
-    with _storage_errors(), progress(f"restoring from {storage} to look at it"):
+    with _reading_errors(), progress(f"restoring from {storage} to look at it"):
         verdict = asyncio.run(run())
     if is_json:
         print_json(
@@ -204,7 +209,7 @@ def prune(storage: str, keep: int, keep_for: int, *, dry_run: bool, is_json: boo
         now_ms = SystemClock().wall_ms()
         return await prune_backups(open_storage(storage), keep=keep, keep_ms=keep_ms, now_ms=now_ms, is_dry_run=dry_run)
 
-    with _storage_errors():
+    with _reading_errors(_PRUNE_ADVICE):
         pruned = asyncio.run(run())
     if is_json:
         print_json({"deleted": pruned.backups, "files": pruned.files, "bytes": pruned.size, "kept": pruned.kept})
@@ -270,7 +275,7 @@ def restore(
         repository = await restorer.restore(saved, wanted, generation=generation or 0, is_replacing=replace)
         return repository, saved.parts, restorer.refused_factors
 
-    with progress(f"restoring from {storage}"):
+    with _reading_errors(), progress(f"restoring from {storage}"):
         done = _with_source(target, run)
     if name is not None:
         repository, parts, refused_factors = done
@@ -331,8 +336,7 @@ def _with_source(target: Target, work: Callable[[ClusterSource], Awaitable[T]]) 
         finally:
             await source.close()
 
-    with _storage_errors():
-        return asyncio.run(run())
+    return asyncio.run(run())
 
 
 @contextmanager
@@ -341,6 +345,26 @@ def _storage_errors() -> Iterator[None]:
         yield
     except StorageFailed as error:
         raise CommandError(str(error), advice=error.advice, exit_code=ExitCode.SETUP) from error
+    except NewerFormat as error:
+        raise CommandError(str(error), advice="use that version, or a later one", exit_code=ExitCode.REFUSED) from error
+
+
+@contextmanager
+def _reading_errors(damage_advice: str = _DAMAGE_ADVICE) -> Iterator[None]:
+    """As `_storage_errors`, where what is damaged or not found is of a backup: the usual advice is about the cluster."""
+    with _storage_errors():
+        try:
+            yield
+        except NewerFormat:
+            raise
+        except (Corrupt, FileMissing) as error:
+            raise CommandError(str(error), advice=damage_advice, exit_code=ExitCode.CHECK_FAILED) from error
+        except NotFound as error:
+            advice = "`meshnode backup list` shows the backups, for --backup"
+            raise CommandError(str(error), advice=advice, exit_code=ExitCode.NOT_FOUND) from error
+        except NoRoom as error:
+            advice = "make room there, or name another directory in TMPDIR, for `backup verify` also with --scratch"
+            raise CommandError(str(error), advice=advice, exit_code=ExitCode.SETUP) from error
 
 
 def _describe(manifest: Manifest) -> dict[str, Any]:

@@ -107,3 +107,38 @@ def test_a_cluster_comes_back_from_its_backup(own: Cluster, work: Path, tmp_path
         other.meshnode("application", "add-key", "operator", "--public-key", str(public), *as_node)
         (tmp_path / "new.pem").rename(other.data / "operator.pem")
         assert other.json("cluster", "audit")[0]["who"] == "node:n1"
+
+
+def test_what_is_not_saved_or_not_restored_is_named_and_the_exit_code_is_one(tmp_path: Path, work: Path) -> None:
+    target = tmp_path / "backups"
+    with running_cluster(tmp_path / "mesh", nodes=1) as alone:
+        git("push", "--quiet", alone.url(1, "a/rotten"), "main", cwd=work)
+        (pack,) = alone.node_path(1).rglob("*.pack")
+        pack.chmod(0o600)
+        with pack.open("r+b") as file:
+            file.seek(20)
+            file.write(b"rot")
+        git("push", "--quiet", alone.url(1, "a/sound"), "main", cwd=work)
+        saved = alone.meshnode("backup", "create", str(target), check=False)
+        assert saved.returncode == 1, saved.stderr
+        assert re.search(r"NOT saved: a/rotten: .*; there is none of it", saved.stderr)
+
+        back = alone.json("restore", str(target), "a/sound", "--as", "a/back")
+        assert (back["name"], back["saved_generation"]) == ("a/back", 1)
+        unknown = alone.meshnode("restore", str(target), "a/none", check=False)
+        assert (unknown.returncode, "no such repository" in unknown.stderr) == (3, True), unknown.stderr
+
+        (part,) = target.rglob("*.bundle")
+        part.write_bytes(part.read_bytes()[:-1])
+        alone.meshnode("cluster", "settings", "set", f"backup.target={target}")
+        wait_until(
+            lambda: alone.json("cluster", "status")["backup"]["ended_at"], deadline_s=300, what="a backup is made"
+        )
+        told = alone.json("cluster", "status")["backup"]
+        assert (told["good_at"], told["not_saved"]) == (None, 1)
+        assert "cannot be restored, a/sound" in told["failure"]
+
+        alone.meshnode("repo", "delete", "a/sound")
+        filled = alone.meshnode("restore", str(target), "--missing", check=False)
+        assert (filled.returncode, filled.stdout[:11]) == (1, "restored 0 "), filled.stderr
+        assert "NOT restored: a/sound: a part of the backup is damaged" in filled.stderr

@@ -245,10 +245,11 @@ async def test_a_run_that_is_ended_leaves_the_last_backup_and_the_next_goes_on(
     assert await Library(storage).names() == [first.id]
     assert not [file async for file in storage.list() if "unfinished" in file.name]
     cluster.on_read = lambda _: None
-    first_note, _ = sorted((tmp_path / "backups" / "progress").iterdir())
+    first_note, second_note = sorted((tmp_path / "backups" / "progress").iterdir())
     first_note.write_bytes(first_note.read_bytes()[:-1])
+    second_note.write_bytes(second_note.read_bytes().replace(b'"parts"', b'"pasts"', 1))
     await back_up()
-    assert sorted(cluster.reads) == ["a/1", "a/4", "a/5"]
+    assert sorted(cluster.reads) == ["a/1", "a/2", "a/4", "a/5"]
     await check_restores(storage, tmp_path, *repositories)
 
 

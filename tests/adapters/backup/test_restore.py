@@ -219,3 +219,16 @@ async def test_a_key_ends_when_it_was_to(cluster, back_up, new, restorer, *, end
     )
     await restorer.restore_all(await back_up(), is_filling_up=False)
     assert added == wanted
+
+
+async def test_settings_or_an_application_that_are_refused_are_named_and_the_rest_goes_on(
+    cluster, back_up, new, restorer
+):
+    cluster.add(NAME)
+    applications = [{"application": name, "role": "writer", "public_keys": [name]} for name in ("ci", "web")]
+    cluster.describe = AsyncMock(return_value={"settings": {"a.b": "1"}, "applications": applications})
+    new.cluster.update_settings = AsyncMock(side_effect=InvalidRequest("no such setting"))
+    new.cluster.add_application = AsyncMock(side_effect=[InvalidRequest("not a key"), None])
+    done = await restorer.restore_all(await back_up(), is_filling_up=False)
+    assert (done.names, done.failed) == ((NAME,), {"settings": "no such setting", "application ci": "not a key"})
+    assert new.cluster.add_application.await_count == 2

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -10,8 +11,11 @@ from unittest.mock import AsyncMock
 import pytest
 
 from meshnode.backup import worker
+from meshnode.backup.library import Library
 from meshnode.backup.order import Order
 from meshnode.backup.rebuild import Rebuilder
+from meshnode.base.errors import Corrupt, MeshError
+from meshnode.git.process.command import Completed, GitCommands
 from tests.adapters.backup.fake_cluster import FakeCluster
 
 
@@ -35,3 +39,38 @@ async def test_what_a_killed_worker_left_goes_and_no_room_is_no_damage(
     answer = await worker.work(order)
     assert "No space left" in answer.failure
     assert answer.damaged == ()
+
+
+@pytest.mark.parametrize(
+    "complaint",
+    [
+        "fatal: write error: No space left on device",
+        "fatal: write error: Disk quota exceeded",
+        "fatal: sha1 file 'objects/pack/tmp_idx_a' write error. Out of diskspace",
+        "error: cannot update ref 'refs/heads/main': couldn't write 'refs/heads/main.lock'",
+    ],
+)
+async def test_a_git_that_has_no_room_tells_of_no_damage(cluster, storage, back_up, tmp_path, complaint):
+    async def run(args, **_):
+        stderr = f"{complaint}\nerror: index-pack died\n".encode()
+        return Completed(returncode=int(args[0] == "fetch"), stdout=b"", stderr=stderr)
+
+    cluster.add("a/one")
+    (saved,) = await Library(storage).repositories(await back_up())
+    with pytest.raises(MeshError, match="no room") as failed:
+        async with Rebuilder(storage, SimpleNamespace(run=run), tmp_path).rebuilt(saved, 1):
+            pass
+    assert failed.value.fields["cause"] == complaint
+
+
+async def test_parts_that_do_not_make_what_was_saved_are_damage(cluster, storage, back_up, tmp_path):
+    cluster.add("a/one")
+    await back_up()
+    cluster.commit("a/one")
+    (saved,) = await Library(storage).repositories(await back_up())
+    first, second = saved.parts
+    for part, words in ((second, "git cannot restore"), (replace(first, head="refs/heads/x"), "other references")):
+        with pytest.raises(Corrupt, match=words):
+            async with Rebuilder(storage, GitCommands(), tmp_path).rebuilt(replace(saved, parts=(part,)), 1):
+                pass
+    assert not list(tmp_path.glob("restore-*"))

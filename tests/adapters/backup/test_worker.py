@@ -14,13 +14,19 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from meshnode.app.backup_process import BackupProcess
 from meshnode.auth.keys import PrivateKey
 from meshnode.backup import worker
 from meshnode.backup.order import Order
+from meshnode.base.errors import MeshError
 from meshnode.config import BackupSettings, TlsSettings
 from tests.adapters.backup.fake_cluster import FakeCluster
+
+ELLIPTIC_KEY = Ed25519PrivateKey.generate().private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+"""No node has such a one, so the worker does not expect it."""
 
 
 class SilentNode:
@@ -65,6 +71,17 @@ async def test_a_backup_that_nobody_waits_for_is_given_up(silent: SilentNode, tm
     with pytest.raises(asyncio.CancelledError):
         await running
     await silent.is_left.wait()
+
+
+async def test_a_process_that_dies_is_told_with_its_last_words(tmp_path) -> None:
+    process = BackupProcess(
+        config=SimpleNamespace(node=SimpleNamespace(data=tmp_path), backup=BackupSettings(), tls=TlsSettings()),
+        membership=SimpleNamespace(nodes=lambda: {"n1": SimpleNamespace(node="n1", grpc_url="", public_keys=("",))}),
+        issuer="node:n1",
+        key=lambda: SimpleNamespace(private_pem=lambda: ELLIPTIC_KEY),
+    )
+    with pytest.raises(MeshError, match=r"died \(returncode=1, detail=AssertionError"):
+        await process.run(str(tmp_path), (), "")
 
 
 async def test_the_process_ends_when_its_node_is_gone(silent: SilentNode, tmp_path) -> None:

@@ -8,9 +8,10 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import MemoryCatalog
 from meshnode.config import BackupSettings
-from meshnode.core.keys import BACKUP_RUNNER
+from meshnode.core.keys import BACKUP_REPORT, BACKUP_RUNNER
 from meshnode.engine.ground.duty_lease import DutyLease
 from meshnode.engine.orders.backups import BackupOutcome, BackupReports, BackupSchedule
+from meshnode.ports import Put
 
 DAY_MS = 86_400_000
 
@@ -143,3 +144,31 @@ async def test_a_node_out_of_service_makes_none():
     site = Site()
     site.activity.is_out = True
     assert not await site.node("n1").look_once()
+
+
+async def test_a_report_that_cannot_be_read_gives_way_to_that_of_a_new_backup():
+    site = Site()
+    node = site.node("n1")
+    await site.catalog.transact([], [Put(BACKUP_REPORT, b"{")])
+    site.outcomes = [BackupOutcome(backup="one")]
+    assert await node.look_once()
+    assert (await node.reports.read()).backup == "one"
+
+
+async def test_nobody_begins_while_a_backup_takes_longer_than_the_lease():
+    site = Site()
+    ticks, waits = asyncio.Queue(), asyncio.Queue()
+
+    async def sleep(duration_ms):
+        waits.put_nowait(duration_ms)
+        await ticks.get()
+
+    async def run(_target, _anew, _known):
+        for _ in range(10):
+            site.clock.now_ms += await waits.get()
+            assert not await site.node("n2").look_once()
+            ticks.put_nowait(None)
+        return BackupOutcome(backup="one")
+
+    site.clock.sleep = sleep
+    assert await site.node("n1", run).look_once()
