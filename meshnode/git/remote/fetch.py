@@ -25,6 +25,7 @@ _ANSWER_BYTES_MAX: Final = 1 << 62
 """How large a pack may be is for `push.pack_bytes_max` to say, where it is taken in."""
 _NOTHING: Final = "capabilities^{}"
 _NEEDED: Final = "side-band-64k"
+_NOT_GIT: Final = "the other server does not answer as a Git server"
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -66,7 +67,10 @@ def _parse_advertisement(lines: Sequence[bytes]) -> Advertisement:
         oid_text, _, name = line.decode("utf-8", "surrogateescape").partition(" ")
         if oid_text == "shallow":
             raise InvalidRequest("the repository over there is shallow; run 'git fetch --unshallow' in it first")
-        oid = parse_object_id(oid_text, object_format=object_format)
+        try:
+            oid = parse_object_id(oid_text, object_format=object_format)
+        except InvalidRequest as error:
+            raise RemoteUnavailable(_NOT_GIT, cause=error.message) from error
         if name == _NOTHING or name.endswith("^{}") or is_zero(oid):
             continue
         if is_private_name(name):
@@ -119,7 +123,8 @@ async def read_pack(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
             if data:
                 yield data
         elif band != bytes([Band.PROGRESS.value]):
-            raise RemoteUnavailable("the other server refuses", reason=_words(data if band == b"\x03" else packet))
+            reason = data if band == bytes([Band.FATAL.value]) else packet.removeprefix(b"ERR ")
+            raise RemoteUnavailable("the other server refuses", reason=_words(reason))
 
 
 async def _lines(reader: PacketReader) -> AsyncIterator[bytes]:
@@ -142,12 +147,13 @@ async def _lines(reader: PacketReader) -> AsyncIterator[bytes]:
 
 
 async def _read(reader: PacketReader) -> bytes | Marker | None:
+    """The next packet; None where the answer ends, also in the middle of one."""
     try:
         return await reader.read()
     except MeshError as error:
-        if isinstance(error, RemoteUnavailable):
-            raise
-        raise RemoteUnavailable("the other server does not answer as a Git server", cause=error.message) from error
+        if error.message.endswith("ends inside a pkt-line"):
+            return None
+        raise RemoteUnavailable(_NOT_GIT, cause=error.message) from error
 
 
 def _words(data: bytes) -> str:

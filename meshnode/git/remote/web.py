@@ -135,11 +135,15 @@ def check_url(url: str) -> Any:
 def find_redirect(url: str, response: aiohttp.ClientResponse) -> str | None:
     """Where an answer leads on to; None where it is an answer of its own.
 
-    Raises RemoteUnavailable: to nowhere, or from https to http.
+    Raises RemoteUnavailable: to nowhere, to a URL that cannot be asked, or from https to http.
     """
     if response.status not in _REDIRECTS:
         return None
-    target = urljoin(url, response.headers.get("Location", ""))
+    try:
+        target = urljoin(url, response.headers.get("Location", ""))
+        check_url(target)
+    except (ValueError, InvalidRequest) as error:
+        raise RemoteUnavailable("the other server leads to a URL that cannot be asked", cause=_cause(error)) from error
     if target == url or (url.startswith("https:") and not target.startswith("https:")):
         raise RemoteUnavailable("the other server leads to nowhere, or from https to http", status=response.status)
     return target

@@ -23,6 +23,8 @@ class GitServer:
     """Redirects: URL by path."""
     cuts_after: int = 0
     """Bytes of a pack after which the connection breaks; 0: never."""
+    answers: dict[str, web.Response] = field(default_factory=dict)
+    """What is answered once in place of git's own words, by method."""
     asked: list[str] = field(default_factory=list)
     port: int = 0
 
@@ -31,6 +33,8 @@ class GitServer:
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
         self.asked.append(f"{request.method} {request.path}")
+        if request.method in self.answers:
+            return self.answers.pop(request.method)
         if request.path in self.leads_to:
             raise web.HTTPFound(self.leads_to[request.path] + f"?{request.query_string}")
         if self.authorization and request.headers.get("Authorization") != self.authorization:

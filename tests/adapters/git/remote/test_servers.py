@@ -7,14 +7,17 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from aiohttp.web import Response
 
 from meshnode.base.errors import InvalidRequest, RemoteRefused, RemoteUnavailable
 from meshnode.base.ids import RefName
 from meshnode.config import LimitSettings
+from meshnode.git.process.pktline import FLUSH, format_packet
 from meshnode.git.remote.addresses import AddressPolicy
 from meshnode.git.remote.credentials import read_authorization
 from meshnode.git.remote.servers import GitRemotes
 from meshnode.git.remote.web import Web
+from meshnode.ports import RemoteRepository
 from tests.adapters.git.remote.server import LOOPBACK, GitServer, serving
 from tests.adapters.git.sample import build_repository
 
@@ -98,7 +101,7 @@ async def test_a_password_comes_from_the_file_and_goes_to_its_server_alone(root:
     async with serving(server):
         with pytest.raises(RemoteRefused, match="credentials_file"):
             await remotes().look(server.url("team/work.git"))
-        file.write_text(f"https://x:y@git.example\n\nhttp://ada:p%40ss%2Fword@{LOOPBACK}:{server.port}/team\n")
+        file.write_text(f"https://x:y@git.example:port\n\nhttp://ada:p%40ss%2Fword@{LOOPBACK}:{server.port}/team\n")
         with pytest.raises(InvalidRequest, match="chmod 600"):
             await remotes(str(file)).look(server.url("team/work.git"))
         file.chmod(0o600)
@@ -118,3 +121,75 @@ async def test_what_goes_wrong_over_there_is_told(root: Path) -> None:
             [data async for data in remotes().fetch(found, set(found.references.values()), ())]
     with pytest.raises(RemoteUnavailable, match="cannot be reached"):  # the server has ended
         await remotes().look(server.url("team/work.git"))
+
+
+async def test_a_name_is_resolved_by_the_machine_and_its_addresses_are_checked(tmp_path: Path) -> None:
+    git("init", "--quiet", "--bare", "empty.git", cwd=tmp_path)
+    closed = Web(policy=AddressPolicy.of([]), agent="git/test", limits=LimitSettings())
+    async with serving(GitServer(tmp_path)) as server:
+        url = f"http://localhost:{server.port}/empty.git"
+        with pytest.raises(RemoteRefused, match="allowed_networks"):
+            await GitRemotes(web=closed, credentials_file="").look(url)
+        assert server.asked == []
+        assert (await remotes().look(url)).url == url
+
+
+OID = b"a" * 40
+FIRST = format_packet(OID + b" refs/heads/main\0side-band-64k\n")
+NAK = format_packet(b"NAK\n")
+
+
+def advertised(body: bytes) -> Response:
+    service = format_packet(b"# service=git-upload-pack\n") + FLUSH
+    return Response(body=service + body, content_type="application/x-git-upload-pack-advertisement")
+
+
+def moved(location: str) -> Response:
+    return Response(status=302, headers={"Location": location})
+
+
+@pytest.mark.parametrize(
+    ("answer", "words"),
+    [
+        (Response(status=500), "status=500"),
+        (Response(text="<html>", content_type="text/html"), "no Git server .*text/html"),
+        (moved("/a.git/info/refs?service=git-upload-pack"), "leads to nowhere"),
+        (moved(f"ftp://{LOOPBACK}/a.git/info/refs?service=git-upload-pack"), "leads to a URL"),
+        (moved("http://[/a.git"), "leads to a URL"),
+        (advertised(format_packet(b"ERR closed\x1b today\n")), r"refuses \(reason=closed  today\)"),
+        (advertised(b"<html>"), "does not answer as a Git server"),
+        (advertised(format_packet(b"version 2\n") + format_packet(b"ls-refs\n") + FLUSH), "smart protocol"),
+        (advertised(FIRST + format_packet(b"?? refs/heads/other\n") + FLUSH), "does not answer as a Git server"),
+        (advertised(FIRST), "broke off"),
+        (advertised(FIRST[:-5]), "broke off"),
+    ],
+)
+async def test_a_wrong_answer_is_told_as_the_other_servers_fault(tmp_path, answer, words):
+    async with serving(GitServer(tmp_path, answers={"GET": answer})) as server:
+        with pytest.raises(RemoteUnavailable, match=words):
+            await remotes().look(server.url("a.git"))
+
+
+async def test_a_shallow_repository_is_refused(root: Path) -> None:
+    git("clone", "--quiet", "--bare", "--depth=1", (root / "team/work.git").as_uri(), "shallow.git", cwd=root)
+    async with serving(GitServer(root)) as server:
+        with pytest.raises(InvalidRequest, match="is shallow"):
+            await remotes().look(server.url("shallow.git"))
+
+
+@pytest.mark.parametrize(
+    ("body", "words"),
+    [
+        (format_packet(b"ERR not our ref\n"), r"refuses \(reason=not our ref\)"),
+        (NAK + format_packet(b"\2counting") + format_packet(b"\3aborting\n"), r"refuses \(reason=aborting\)"),
+        (NAK + format_packet(b"\1PACK"), "broke off before the pack"),
+        (NAK + format_packet(b"\1PACK")[:-1], "broke off before the pack"),
+        (NAK + b"0001", "makes no sense"),
+    ],
+)
+async def test_a_pack_that_does_not_come_whole_is_told_with_the_reason(tmp_path, body, words):
+    answer = Response(body=body, content_type="application/x-git-upload-pack-result")
+    async with serving(GitServer(tmp_path, answers={"POST": answer})) as server:
+        found = RemoteRepository(url=server.url("a.git"), object_format="sha1", references={}, default_branch=None)
+        with pytest.raises(RemoteUnavailable, match=words):
+            [data async for data in remotes().fetch(found, [OID.decode()], ())]
