@@ -100,7 +100,10 @@ class ClusterClient:
         return message
 
     async def follow(self, method: str, request: Message, answer: type[M], *, timeout_ms: int) -> AsyncIterator[M]:
-        """The messages of a write's long answer. Another node is asked only while none has come. Raises as `call`."""
+        """The messages of a write's long answer; they are known to be the node's only once the last one was read past.
+
+        Another node is asked only while none has come. Raises as `call`.
+        """
         failures: list[tuple[NodeId, MeshError]] = []
         for endpoint in self._target.endpoints:
             has_begun = False

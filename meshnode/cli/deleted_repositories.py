@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import secrets
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Final
 
 import click
 
+from meshnode.base.errors import RepositoryNotFound
 from meshnode.base.ids import RepositoryName
 from meshnode.cli.client import ClusterClient, ask, run_client
 from meshnode.cli.names import NAME
+from meshnode.cli.outcome import CommandError, ExitCode
 from meshnode.cli.output import print_json, print_table
 from meshnode.cli.target import Target, json_option, target_options
 from meshnode.v1 import repository_pb2 as pb
@@ -74,7 +78,8 @@ def undelete(target: Target, deleted: str, name: RepositoryName | None, *, is_js
     `repo list --deleted` shows what can be brought back, and until when.
     """
     request = pb.UndeleteRequest(deleted=deleted, new_name=name or "", request_key=secrets.token_hex(16))
-    answer = ask(target, _SERVICE + "Undelete", request, pb.UndeleteResponse, is_write=True)
+    with _among_deleted():
+        answer = ask(target, _SERVICE + "Undelete", request, pb.UndeleteResponse, is_write=True)
     repository = answer.repository
     if is_json:
         print_json({"name": repository.name, "id": repository.id, "generation": answer.position.generation})
@@ -95,11 +100,21 @@ def purge(target: Target, deleted: str, *, yes: bool, is_json: bool) -> None:
     if not yes and sys.stdin is not None and sys.stdin.isatty():
         click.confirm(f"Remove the deleted {deleted} from every replica?", abort=True, err=True)
     request = pb.PurgeRequest(deleted=deleted, request_key=secrets.token_hex(16))
-    answer = ask(target, _SERVICE + "Purge", request, pb.PurgeResponse, is_write=True)
+    with _among_deleted():
+        answer = ask(target, _SERVICE + "Purge", request, pb.PurgeResponse, is_write=True)
     if is_json:
         print_json({"id": answer.position.repository_id, "generation": answer.position.generation})
     else:
         click.echo(f"removed {deleted} for good (id {answer.position.repository_id})")
+
+
+@contextmanager
+def _among_deleted() -> Iterator[None]:
+    try:
+        yield
+    except RepositoryNotFound as error:
+        advice = "`meshnode repo list --deleted` shows the names"
+        raise CommandError(str(error), advice=advice, exit_code=ExitCode.NOT_FOUND) from error
 
 
 def _time_text(milliseconds: int) -> str:

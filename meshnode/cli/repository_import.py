@@ -163,9 +163,9 @@ async def _import(client: ClusterClient, spec: _ImportSpec) -> pb.CreateResponse
         request_key=secrets.token_hex(16),
     )
     answers = client.follow(_SERVICE + "ImportFromUrl", request, pb.ImportFromUrlResponse, timeout_ms=_IMPORT_MS)
-    async for answer in answers:
-        if answer.HasField("created"):
-            return answer.created
+    created = [answer.created async for answer in answers if answer.HasField("created")]  # the signature comes last
+    if created:
+        return created[-1]
     raise OutcomeUnknown("the node did not say what was created; look with `meshnode repo list`", name=spec.name)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -35,6 +36,7 @@ from meshnode.config import ConfigError
 from meshnode.core.applications import Application, Role
 from meshnode.v1 import cluster_applications_pb2 as applications_pb2
 from meshnode.v1 import (
+    cluster_hot_pb2,
     cluster_join_pb2,
     cluster_keys_pb2,
     cluster_pb2,
@@ -300,16 +302,23 @@ def test_verify_names_the_replicas_that_could_not_be_asked(scene: Scene) -> None
     assert "NOT ok: n2 could not be asked" in result.stdout
 
 
-def test_delete_asks_first_in_a_terminal_and_does_nothing_without_a_yes(scene: Scene) -> None:
+@pytest.mark.parametrize(
+    ("verb", "question"),
+    [("delete", "Delete demo/requests on every replica?"), ("purge", "Remove the deleted demo/requests from every")],
+)
+def test_a_removal_asks_first_in_a_terminal_and_does_nothing_without_a_yes(
+    scene: Scene, verb: str, question: str
+) -> None:
     scene.answer(REPOSITORY + "Delete", lambda _: repository_pb2.DeleteResponse(position=POSITION))
-    command = [sys.executable, "-m", "meshnode", "repo", "delete", "demo/requests", "--data", str(scene.layout.data)]
+    scene.answer(REPOSITORY + "Purge", lambda _: repository_pb2.PurgeResponse(position=POSITION))
+    command = [sys.executable, "-m", "meshnode", "repo", verb, "demo/requests", "--data", str(scene.layout.data)]
     keyboard, terminal = os.openpty()
     try:
         for answer, code, calls in ((b"n\n", 1, 0), (b"y\n", 0, 1)):
             os.write(keyboard, answer)
             done = subprocess.run(command, stdin=terminal, capture_output=True, text=True, check=False)
             assert (done.returncode, len(scene.nodes[0].calls)) == (code, calls), done.stderr
-            assert "Delete demo/requests on every replica?" in done.stderr
+            assert question in done.stderr
     finally:
         os.close(keyboard)
         os.close(terminal)
@@ -320,6 +329,61 @@ def test_delete_asks_nobody_where_nobody_can_answer(scene: Scene) -> None:
     done = scene.run("repo", "delete", "demo/requests")
     assert (done.exit_code, done.stdout) == (0, "deleted demo/requests (generation 3)\n")
     assert json.loads(scene.run("repo", "delete", "demo/requests", "-y", "--json").stdout)["generation"] == 3
+
+
+def test_purge_says_which_repository_is_gone_for_good(scene: Scene) -> None:
+    position = common_pb2.Position(generation=3, repository_id=DEMO.id)
+    scene.answer(REPOSITORY + "Purge", lambda _: repository_pb2.PurgeResponse(position=position))
+    assert scene.run("repo", "purge", "a/b").stdout == f"removed a/b for good (id {DEMO.id})\n"
+    assert json.loads(scene.run("repo", "purge", "a/b", "--json").stdout) == {"id": DEMO.id, "generation": 3}
+    first, second = map(repository_pb2.PurgeRequest.FromString, scene.nodes[0].asked(REPOSITORY + "Purge"))
+    assert (first.deleted, first.request_key != second.request_key) == ("a/b", True)
+
+
+@pytest.mark.parametrize("verb", ["purge", "undelete"])
+def test_who_names_no_deleted_repository_is_led_to_the_list_of_those(scene: Scene, verb: str) -> None:
+    scene.answer(REPOSITORY + verb.title(), failing(RepositoryNotFound("no deleted repository")))
+    result = scene.run("repo", verb, "a/b")
+    assert (result.exit_code, "`meshnode repo list --deleted`" in result.stderr) == (3, True), result.output
+
+
+def test_deleted_repositories_of_all_pages_are_listed_the_last_one_first(scene: Scene) -> None:
+    def page(body: bytes) -> repository_pb2.ListDeletedResponse:
+        number = int(repository_pb2.ListDeletedRequest.FromString(body).page_token or 0)
+        deleted = repository_pb2.DeletedRepository(name=f"a/{number}", deleted_at_ms=(2, 3, 1)[number])
+        return repository_pb2.ListDeletedResponse(repositories=[deleted], next_page_token=("1", "2", "")[number])
+
+    scene.answer(REPOSITORY + "ListDeleted", page)
+    listed = json.loads(scene.run("repo", "list", "--deleted", "--json").stdout)
+    assert [one["name"] for one in listed] == ["a/1", "a/0", "a/2"]
+
+
+def test_an_import_is_believed_only_under_the_nodes_signature(scene: Scene) -> None:
+    created = repository_pb2.CreateResponse(repository=DEMO, position=POSITION, left_out=["reference refs/stash"])
+    scene.answer(REPOSITORY + "ImportFromUrl", lambda _: repository_pb2.ImportFromUrlResponse(created=created))
+    command = ("repo", "import", "https://git.example/a.git", "a/b", "--json")
+    result = scene.run(*command)
+    left_out = ["reference refs/stash"]
+    assert json.loads(result.stdout) == {"name": "a/b", "id": DEMO.id, "generation": 3, "left_out": left_out}
+    assert "left out: reference refs/stash" in result.stderr
+    scene.nodes[0].is_unsigned = True
+    result = scene.run(*command)
+    assert (result.exit_code, result.stdout) == (6, ""), result.output
+
+
+def test_a_line_without_a_name_is_told_by_its_number_before_anything_is_imported(scene: Scene, tmp_path: Path) -> None:
+    (tmp_path / "list").write_text("https://git.example/a.git a/b\n\nhttps://git.example/c.git\n")
+    result = scene.run("repo", "import", "--from-list", tmp_path / "list")
+    assert (result.exit_code, "line=3" in result.stderr, scene.nodes[0].calls) == (2, True, [])
+
+
+def test_optimize_shows_each_replica_and_ends_with_one_unless_all_did(scene: Scene) -> None:
+    replicas = [{"node": "n1", "packs_before": 9, "packs_after": 1}, {"node": "n2", "note": "unreachable"}]
+    answer = maintenance_pb2.OptimizeRepositoryResponse(replicas=replicas)
+    scene.answer("/mesh.v1.MaintenanceService/OptimizeRepository", lambda _: answer)
+    result = scene.run("repo", "optimize", "a/b")
+    rows = [line.split() for line in result.stdout.splitlines()[1:]]
+    assert (result.exit_code, rows) == (1, [["n1", "9", "1", "-"], ["n2", "0", "0", "unreachable"]])
 
 
 def test_the_default_branch_is_shown_and_chosen(scene: Scene) -> None:
@@ -570,6 +634,35 @@ def test_status_counts_repositories_and_lists_nodes(scene: Scene) -> None:
     assert "certificate" not in result.stdout, "it is among the warnings"
     assert (shown["format_version"], shown["next_format_version"], shown["next_format_waits_for"]) == (1, 2, ["n2"])
     assert [(entry["node"], entry["state"]) for entry in shown["nodes"]] == [("n1", "available"), ("n2", "draining")]
+
+
+@pytest.mark.parametrize(
+    ("good_at_ms", "words"), [(0, "none in /b yet"), (1_700_000_000_000, "2023-11-14T22:13:20Z, ")]
+)
+def test_status_tells_of_the_last_good_backup(scene: Scene, good_at_ms: int, words: str) -> None:
+    answer = cluster_pb2.GetStatusResponse(backup={"target": "/b", "good_at_ms": good_at_ms})
+    scene.answer(CLUSTER + "GetStatus", lambda _: answer)
+    (line,) = [line for line in scene.run("cluster", "status").stdout.splitlines() if "last good backup" in line]
+    assert words in line
+
+
+def test_what_is_suggested_for_a_hot_repository_is_a_command_that_asks_for_it(scene: Scene) -> None:
+    repositories = [
+        {"name": "a/read", "replicas": 3, "read_replicas": 1, "suggestion": {"read_replicas": 2}},
+        {"name": "a/much written", "replicas": 3, "suggestion": {"factor": 5}},
+        {"name": "a/gone"},
+    ]
+    answer = cluster_hot_pb2.GetHotRepositoriesResponse(repositories=repositories)
+    scene.answer(CLUSTER + "GetHotRepositories", lambda _: answer)
+    _, first, _, _, read, written, gone = scene.run("cluster", "hot", "--suggest").stdout.splitlines()
+    assert "3 + 1 read" in first
+    assert read.endswith(": meshnode repo add-read-replicas a/read 2")
+    assert gone == "a/gone: the catalog does not say where it is"
+    scene.answer(CLUSTER + "SetRepositoryFactor", lambda _: cluster_replicas_pb2.SetRepositoryFactorResponse())
+    scene.run(*shlex.split(written.partition(": meshnode ")[2]))
+    (body,) = scene.nodes[0].asked(CLUSTER + "SetRepositoryFactor")
+    asked = cluster_replicas_pb2.SetRepositoryFactorRequest.FromString(body)
+    assert (asked.repository, asked.factor) == ("a/much written", 5)
 
 
 def test_status_tells_which_program_each_node_runs_whichever_answers(scene: Scene) -> None:

@@ -97,6 +97,13 @@ def test_an_old_or_broken_git_fails(tmp_path: Path, script: str, detail: str) ->
     assert check.advice
 
 
+def test_a_git_that_cannot_be_started_fails(tmp_path: Path) -> None:
+    path = Path(fake_git(tmp_path, ""))
+    path.write_bytes(b"for another processor")
+    check = check_git(str(path))
+    assert (check.status, "does not run" in check.detail) == (Status.FAIL, True)
+
+
 def test_a_newer_major_version_of_git_is_good_enough(tmp_path: Path) -> None:
     assert check_git(fake_git(tmp_path, "echo git version 3.0.1")).status is Status.OK
 
