@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import random
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -133,32 +133,31 @@ class Caller:
     async def stream(
         self,
         method: Method,
-        request: Message | Iterable[Message] | AsyncIterator[Message],
+        request: Message,
         answer: type[M],
         *,
         timeout_ms: int = STREAM_MS,
     ) -> AsyncIterator[M]:
         """A long answer, message by message; another node is asked only before the first. Raises MeshError."""
-        prepared = self._prepared(method, request) if isinstance(request, Message) else None
+        prepared = self._prepared(method, request)
         has_begun = False
         attempts = self._attempts(method, prepared, timeout_ms)
         async for channel, left_ms in attempts:
-            sent = _first_of(request) if prepared is None else prepared.SerializeToString()
+            sent = prepared.SerializeToString()
             try:
                 async with channel.stream(
                     method.path, sent, timeout_ms=left_ms, metadata=user_metadata(), is_read=not method.is_write
                 ) as messages:
                     async for body in messages:
                         message = _decoded(answer, body)
-                        if prepared is not None:
-                            self._note(method, prepared, message)
+                        self._note(method, prepared, message)
                         has_begun = True
                         yield message
                 return
             except CallFailed as failed:
                 error = error_from_call(failed, self._nodes.node_of(channel))
                 attempts.note(error)
-                if has_begun or prepared is None or not _is_worth_another_node(method, error):
+                if has_begun or not _is_worth_another_node(method, error):
                     break
                 self._soften(method, request, prepared, error)
         raise attempts.outcome()
@@ -342,14 +341,3 @@ async def _iterated(messages: Iterable[Message] | AsyncIterator[Message]) -> Asy
         return
     for message in messages:
         yield message
-
-
-def _first_of(request: Message | Iterable[Message] | AsyncIterator[Message]) -> AsyncIterator[bytes]:
-    assert not isinstance(request, Message)
-    return _serialised(_iterated(request))
-
-
-async def _serialised(messages: Sequence[Message] | AsyncIterator[Message] | None) -> AsyncIterator[bytes]:
-    async with aclosing(_iterated(messages or [])) as each:  # type: ignore[type-var]
-        async for message in each:
-            yield message.SerializeToString()
