@@ -13,6 +13,7 @@ from meshnode.base.ids import Generation, NodeId, RepositoryId, RepositoryName
 from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.core.keys import RECORDS
 from meshnode.core.round import WriteKind
+from meshnode.engine.ground.entry_feed import PAGE
 from meshnode.engine.replica import feed as feed_module
 from meshnode.ports import Change, Deleted, Event, Gap, Heartbeat, InitialPositions, Scope
 from tests.sim.memory_cluster import MemoryCluster
@@ -91,6 +92,17 @@ def test_every_node_tells_every_write_in_order_also_one_without_a_replica() -> N
                 for number in range(5):
                     await cluster.set_ref("n2", NAME, oid(base * 100 + number))
                 assert await follow.generations(5) == list(range(base + 1, base + 6))
+
+    play(story)
+
+
+def test_a_follower_is_told_of_more_repositories_than_a_page_has() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        wanted = [f"many/{number:04}" for number in range(PAGE + 1)]
+        for name in wanted:
+            await cluster.create("n1", name)
+        async with following(cluster, "n4") as follow:
+            assert [position.name for position in (await follow.begin()).positions] == wanted
 
     play(story)
 

@@ -29,6 +29,7 @@ from meshnode.core.formats import LEVEL_NEWEST
 from meshnode.core.nodes import Node, NodeState, OnlineNode
 from meshnode.core.partition import Partition
 from meshnode.core.record import Record
+from meshnode.core.repair import HISTORY_PAGE
 from meshnode.core.rotation import RotationTimes
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.core.scrub import Verdict
@@ -520,7 +521,7 @@ class FakeReplication:
 
     async def history(self, key: ReplicaKey, after: Generation) -> list[Round]:
         await self._pass("history", key, after)
-        return [round_ for round_ in self.rounds if round_.base_generation >= after]
+        return [round_ for round_ in self.rounds if round_.base_generation >= after][:HISTORY_PAGE]
 
     async def missed(self, key: ReplicaKey, after: Generation) -> MissedRounds:
         rounds = await self.history(key, after)

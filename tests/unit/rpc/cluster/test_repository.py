@@ -399,6 +399,22 @@ async def test_round_in_a_history_is_published() -> None:
     assert (await _outcome(cluster)).outcome == Outcome.OUTCOME_PUBLISHED
 
 
+@pytest.mark.parametrize(
+    ("known", "asked", "outcome"),
+    [
+        (900, f"{850:032x}", Outcome.OUTCOME_PUBLISHED),
+        (900, "8" * 32, Outcome.OUTCOME_NOT_PUBLISHED),
+        (500, f"{850:032x}", Outcome.OUTCOME_FORGOTTEN),
+    ],
+    ids=["on the last page", "on none", "beyond a history that ends early"],
+)
+async def test_a_history_of_several_pages_is_read_to_its_end(known: int, asked: str, outcome: int) -> None:
+    cluster = Cluster()
+    cluster.site.reads.record = replace(some_record(), generation=Generation(900))
+    cluster.replications[N1].rounds = _history(known)
+    assert (await _outcome(cluster, asked)).outcome == outcome
+
+
 async def test_round_that_no_journal_and_no_history_has_is_not_published() -> None:
     cluster = Cluster()
     cluster.replications[N1].rounds = [round_ for round_ in _history(42) if round_.round_id != LOST]
