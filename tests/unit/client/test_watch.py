@@ -49,3 +49,15 @@ async def test_who_was_told_half_of_where_everything_stands_begins_anew(monkeypa
     assert [request.HasField("resume") for request in streams.asked] == [False, False, True]
     resumed = {one.repository_id: one.generation for one in streams.asked[-1].resume.points}
     assert resumed == {"r1": 1, "r2": 2, "r3": 3}
+
+
+async def test_it_resumes_behind_gaps_and_whole_generations_and_without_what_is_deleted() -> None:
+    told = [
+        pb.WatchResponse(gap=pb.Gap(repository_id="r1", after=1, generation=7)),
+        pb.WatchResponse(change=pb.Change(repository_id="r2", generation=3, kind=pb.Change.KIND_DELETED)),
+        pb.WatchResponse(change=pb.Change(repository_id="r3", generation=4, has_more=True)),
+    ]
+    streams: Any = Streams(told, [change(3, 4)])
+    async with aclosing(aiter(Following(streams, Follow(points={"r1": 1, "r2": 2, "r3": 3})))) as events:
+        assert [(await anext(events)).generation for _ in range(4)] == [7, 3, 4, 4]
+    assert {one.repository_id: one.generation for one in streams.asked[-1].resume.points} == {"r1": 7, "r3": 3}
