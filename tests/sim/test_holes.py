@@ -11,6 +11,7 @@ import pytest
 from meshnode.base.errors import (
     CatalogUnavailable,
     Corrupt,
+    InvalidRequest,
     MeshError,
     Overloaded,
     PeerUnavailable,
@@ -39,6 +40,7 @@ from meshnode.ports import (
     StageOpen,
     StagePrepare,
     VoteKind,
+    WholePack,
     WriteResult,
 )
 from tests.sim.memory_cluster import MAIN, SETTINGS, MemoryCluster
@@ -126,6 +128,41 @@ def test_an_abort_that_is_faster_than_the_vote_refuses_it_and_leaves_the_replica
         assert cluster.nodes[NodeId("n2")].disk.damaged == []
         assert (await cluster.record(NAME)).inconsistent == frozenset()
         assert quarantines(cluster, "n2") == []
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    "order",
+    [
+        "fix index round",
+        "chunk index",
+        "chunk fix index index round",
+        "chunk fix round",
+        "chunk round",
+        "round",
+        "chunk fix index other",
+        "chunk whole",
+    ],
+)
+def test_a_stream_out_of_order_is_refused_and_leaves_nothing(order: str) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        await cluster.wait_until_consistent(NAME)
+        round_, participant = round_with_pack(cluster, "n2", A), cluster.engine("n2").participant
+        chunk, fix, index, last = [message async for message in stream_of(round_)]
+        known = {"chunk": chunk, "fix": fix, "index": index, "round": last}
+        known["other"] = StagePrepare(round_with_pack(cluster, "n2", B))
+        known["whole"] = StagePrepare(round_, WholePack(data=chunk.data, fix=fix.fix, index=index.data))
+
+        async def messages() -> AsyncIterator[StageMessage]:
+            for word in order.split():
+                yield known[word]
+
+        with pytest.raises(Corrupt if order == "chunk round" else InvalidRequest):
+            await participant.prepare(opening_of(round_), messages())
+        assert quarantines(cluster, "n2") == []
+        assert (await participant.prepare(opening_of(round_), stream_of(round_))).kind is VoteKind.GRANTED
 
     play(story)
 

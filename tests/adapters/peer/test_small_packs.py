@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 
 import pytest
 
 from meshnode.base.errors import Fenced, MeshError, OutcomeUnknown, PeerUnavailable, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, RepositoryName
+from meshnode.config import LimitSettings
 from meshnode.peer.remote_transport import GrpcTransport
-from meshnode.peer.small_packs import CALLS_MAX, COMPANY_MIN, METHOD
+from meshnode.peer.small_packs import CALLS_MAX, COMPANY_MIN, METHOD, SmallPacks
 from meshnode.ports import PushOutcome, TransportReply, TransportRequest
 from meshnode.rpc.cluster import small_packs
 from meshnode.v1 import transport_pb2 as pb
@@ -237,3 +239,31 @@ async def test_pushes_end_with_the_call_that_brought_them() -> None:
     async with remote_of(leader, stream_ms_max=300) as (remote, _):
         await asyncio.gather(*to_repositories_of_their_own(remote, b"a", b"b"), return_exceptions=True)
         await until(lambda: sorted(leader.given_up) == sorted(leader.received))
+
+
+WHOLE = pb.SmallPackReport(position={"generation": 1, "node": N2})
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        [],
+        [WHOLE.SerializeToString()] * 2,
+        [b"\xff"],
+        [b""],
+        [pb.SmallPackReport(code="NEWER").SerializeToString()],
+    ],
+    ids=["no report", "two", "no message", "neither position nor error", "an unknown status"],
+)
+async def test_a_senseless_answer_leaves_the_outcome_unknown(answer: list[bytes]) -> None:
+    class Stream(nullcontext):
+        async def open_stream(self, *_):
+            return self
+
+        async def __aiter__(self):
+            for message in answer:
+                yield message
+
+    packs = SmallPacks(Stream(), LimitSettings(), lambda _: pb.TransportHeader())
+    with pytest.raises(OutcomeUnknown, match="senseless"):
+        await packs.receive(N2, REQUEST, b"push")
