@@ -35,6 +35,17 @@ async def catalog(small: EtcdCluster) -> AsyncIterator[EtcdCatalog]:
     await opened.close()
 
 
+async def test_a_long_history_is_told_of_until_it_is_compacted(
+    small: EtcdCluster, catalog: EtcdCatalog, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("meshnode.catalog.etcd_room.LONG_HISTORY", 2)
+    revision = await catalog.transact([], [Put("some", b"")])
+    (warning,) = await catalog.room_warnings()
+    assert "never been compacted" in warning
+    await small.control("compact", str(revision))
+    assert await catalog.room_warnings() == ()
+
+
 async def test_every_write_to_an_etcd_that_fills_up_is_done_or_refused(
     catalog: EtcdCatalog, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import sqlite3
 from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -15,7 +17,7 @@ from meshnode.ports.positions import PositionStore, PositionsUnavailable
 from meshnode.positions.memory import MemoryPositionServer
 from meshnode.positions.open import open_position_store
 from meshnode.positions.redis import RedisPositions
-from meshnode.positions.sqlite import SqlitePositions
+from meshnode.positions.sqlite import SWEEP_EVERY, SqlitePositions
 from tests.contract.redis_server import RedisServer
 
 
@@ -132,6 +134,20 @@ async def test_an_entry_of_a_file_that_has_expired_is_none(tmp_path: Path, monke
     await store.swap("e", "k", None, b"a")
     assert await store.swap("e", "k", b"a", b"b") is None
     await store.close()
+
+
+async def test_what_has_expired_leaves_the_file_and_nothing_else(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = SqlitePositions(tmp_path / "positions.db")
+    await store.begin("e")
+    await store.swap("e", "kept", None, b"a")
+    monkeypatch.setattr("meshnode.positions.sqlite.ENTRY_MS", -1)
+    for number in range(1, SWEEP_EVERY):
+        await store.swap("e", str(number), None, b"a")
+    await store.close()
+    with closing(sqlite3.connect(tmp_path / "positions.db")) as file:
+        assert file.execute("SELECT key FROM entries").fetchall() == [("kept",)]
 
 
 async def test_a_file_that_cannot_be_opened_is_no_store(tmp_path: Path) -> None:

@@ -69,3 +69,14 @@ async def test_nothing_is_written_where_the_catalog_cannot_say() -> None:
     with pytest.raises(CatalogUnavailable):
         await spent.spend("app:ci", "one")
     assert await catalog.range(SPENT) == []
+
+
+async def test_a_token_whose_use_may_not_be_on_record_is_refused_and_the_next_one_gets_a_new_lease() -> None:
+    clock = StillClock()
+    catalog = MemoryCatalog(clock=clock)
+    spent = SpentTokens(catalog, clock, window_ms=1_000)
+    await spent.spend("app:ci", "one")
+    await catalog.close_lease(await catalog.open_lease(1_000) - 1)
+    with pytest.raises(CatalogUnavailable, match="sign a new one"):
+        await spent.spend("app:ci", "two")
+    await spent.spend("app:ci", "three")
