@@ -389,3 +389,18 @@ def test_the_url_of_a_catalog_has_the_bytes_of_its_path() -> None:
     file = Path(os.fsdecode(b"/my mesh/50%/j\xf6rg/gr\xc3\xbcn/catalog.db"))
     assert catalog_url_of(file) == "sqlite:///my%20mesh/50%25/j%F6rg/gr%C3%BCn/catalog.db"
     assert catalog_file_of(catalog_url_of(file)) == str(file)
+
+
+@pytest.mark.parametrize(
+    ("good", "bad"),
+    [
+        ("sqlite:///var/positions.db", "sqlite://var/positions.db"),
+        ("rediss://a:6379/2", "redis://a:6379,b:6379"),
+        ("redis+sentinel://a:26379,b:26379/mesh", "redis+sentinel://a:26379,b:26379"),
+        ("rediss+cluster://a:6379,[::1]:6379", "redis+cluster://a:6379/2"),
+    ],
+)
+def test_each_kind_of_store_of_positions_has_its_url(good: str, bad: str) -> None:
+    assert parse_config(SMALL, {"MESHNODE_POSITIONS__URL": good}).positions.url == good
+    with pytest.raises(ConfigError, match=r"positions\.url must be"):
+        parse_config(SMALL, {"MESHNODE_POSITIONS__URL": bad})
