@@ -8,6 +8,7 @@ import subprocess
 import threading
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from os import kill
 from pathlib import Path
 from typing import Self
@@ -15,7 +16,7 @@ from typing import Self
 import pytest
 
 from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
-from tests.e2e.cluster import Cluster, git, is_running, list_refs, running_cluster
+from tests.e2e.cluster import Cluster, descendants, git, is_running, list_refs, running_cluster
 from tests.e2e.proxy import running_proxy
 from tests.e2e.raw import ZERO, push_commands, send
 from tests.e2e.waiting import wait_until
@@ -239,6 +240,38 @@ def test_a_graceful_stop_lets_a_clone_in_flight_end(
     wait_until(lambda: not is_running(pid), deadline_s=60, what="the node ends")
     assert git("fsck", cwd=tmp_path / "clone").returncode == 0
     fragile.start(2)
+
+
+def test_a_stop_cuts_off_what_outlasts_its_time_and_leaves_nothing_of_it(
+    fragile: Cluster, name: str, bulky: Path, work: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    git("push", "--quiet", "--mirror", fragile.url(1, name), cwd=bulky)
+    git("push", "--quiet", fragile.url(1, f"{name}-small"), "main", cwd=work)
+    fragile.stop(2)
+    with monkeypatch.context() as patch:
+        patch.setenv("MESHNODE_LIMITS__DRAIN_MS", "500")
+        fragile.start(2)
+    pid, quiet = fragile.pid(2), {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+    clone = ["git", "clone", "--mirror"]
+    with ExitStack() as stack:
+        down = stack.enter_context(running_proxy(fragile.http_port(2), stall_down_after=_STALL))
+        up = stack.enter_context(running_proxy(fragile.http_port(2), stall_up_after=_STALL))
+        commands = [
+            [*clone, f"http://127.0.0.1:{down.port}/{name}.git", str(tmp_path / "clone")],
+            ["git", "push", f"http://127.0.0.1:{up.port}/{name}-small.git", "refs/heads/main:refs/heads/big"],
+        ]
+        clients = [stack.enter_context(subprocess.Popen(one, cwd=bulky, **quiet)) for one in commands]
+        for proxy in (down, up):
+            stack.callback(proxy.resume)
+            assert proxy.stalled.wait(60)
+        processes = [pid, *(child for child, _ in descendants(pid))]
+        kill(pid, signal.SIGTERM)
+        wait_until(lambda: not any(map(is_running, processes)), deadline_s=60, what="the node and its git end")
+    assert all(client.returncode for client in clients)
+    assert '"node_stopped"' in fragile.log_tail(2)
+    assert "refs/heads/big" not in list_refs(fragile.url(1, f"{name}-small"))
+    fragile.start(2)
+    fragile.wait_quiet()
 
 
 def test_a_stopped_node_leaves_no_process_and_no_pid_file_in_the_way(fragile: Cluster, name: str, work: Path) -> None:

@@ -49,6 +49,13 @@ async def test_health_follows_the_node_and_answers_while_it_drains() -> None:
         assert await _check(caller, "mesh.v1.RefService") == NOT_SERVING
 
 
+async def test_the_list_of_health_has_every_service() -> None:
+    async with Site().calling("reader") as caller:
+        body = await caller.channel.unary("/grpc.health.v1.Health/List", b"", timeout_ms=60_000)
+    statuses = health_pb2.HealthListResponse.FromString(body).statuses
+    assert {statuses[service].status for service in ("", "mesh.v1.RefService")} == {SERVING}
+
+
 async def test_health_of_a_service_that_is_not_here_is_not_found() -> None:
     async with Site().calling("reader") as caller:
         with pytest.raises(CallFailed) as failed:
