@@ -243,12 +243,12 @@ def test_a_graceful_stop_lets_a_clone_in_flight_end(
 
 
 def test_a_stop_cuts_off_what_outlasts_its_time_and_leaves_nothing_of_it(
-    fragile: Cluster, name: str, bulky: Path, work: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    fragile: Cluster, name: str, bulky: Path, work: Path, tmp_path: Path
 ) -> None:
     git("push", "--quiet", "--mirror", fragile.url(1, name), cwd=bulky)
     git("push", "--quiet", fragile.url(1, f"{name}-small"), "main", cwd=work)
     fragile.stop(2)
-    with monkeypatch.context() as patch:
+    with pytest.MonkeyPatch.context() as patch:
         patch.setenv("MESHNODE_LIMITS__DRAIN_MS", "500")
         fragile.start(2)
     pid, quiet = fragile.pid(2), {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
