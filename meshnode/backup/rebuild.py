@@ -6,7 +6,6 @@ git init --bare; for each part: git fetch --prune PART '+refs/*:refs/*'; git sym
 from __future__ import annotations
 
 import hashlib
-import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -20,13 +19,12 @@ from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import RefName, RefValue
 from meshnode.git.disk.files import on_disk
 from meshnode.git.process.command import GitCommands
+from meshnode.git.process.failure import lacks_space
 
 GIT_MS: Final = 6 * 3_600_000
 REFS_BYTES_MAX: Final = 256 << 20
-_NO_ROOM: Final = re.compile(
-    rb"(?m)^.*(?:No space left on device|Disk quota exceeded|Out of diskspace|couldn't write ').*"
-)
-"""Git has words of its own for a pack's index and for a reference that it cannot write."""
+_REF_NOT_WRITTEN: Final = "couldn't write '"
+"""Git does not say why."""
 
 
 class NoRoom(MeshError):
@@ -109,8 +107,9 @@ class Rebuilder:
     async def _run(self, git_dir: Path | None, *args: str) -> bytes:
         done = await self._git.run(args, git_dir=git_dir, deadline_ms=GIT_MS, stdout_bytes_max=REFS_BYTES_MAX)
         if done.returncode != 0:
-            if found := _NO_ROOM.search(done.stderr):
-                raise self._no_room(_last_line(found[0]))
+            for line in done.stderr.decode(errors="replace").splitlines():
+                if lacks_space(line) or _REF_NOT_WRITTEN in line:
+                    raise self._no_room(line[:300])
             if git_dir is None:  # nothing of the backup was read yet
                 raise self._no_room(_last_line(done.stderr))
             raise Corrupt("git cannot restore a part of the backup", command=args[0], detail=_last_line(done.stderr))

@@ -30,6 +30,7 @@ from meshnode.ports import ConflictStage, MergeConflict, MergedTree, MergeNote, 
 MAILBOX_BYTES_MAX: Final = 256 << 20
 _FACTS: Final = ("Author", "Email", "Subject", "Date")
 _APPLIED: Final = frozenset({0, 1, 128})
+_FULL: Final = (b"space left", b"quota exceeded", b"diskspace")
 _UNREADABLE: Final = (b"failed to read", b"is corrupt")
 
 
@@ -176,7 +177,7 @@ def _check_own_faults(stderr: bytes, paths: set[bytes]) -> None:
 
     Git quotes paths in more ways than are worth listing: it is not believed where one of them has the same words.
     """
-    if lacks_space(stderr.decode(errors="replace")) and not any(b"space left" in path for path in paths):
+    if lacks_space(stderr.decode(errors="replace")) and not any(word in path for path in paths for word in _FULL):
         raise disk_full()
     for words in _UNREADABLE:
         if words in stderr and not any(words in path for path in paths):

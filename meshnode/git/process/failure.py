@@ -25,7 +25,8 @@ _QUOTING = re.compile(
     re.MULTILINE,
 )
 """Such complaints. One after which git gives up takes all lines after it: what it quotes may have several."""
-_NO_SPACE: Final = "No space left on device"
+_NO_SPACE: Final = re.compile(r"No space left on device|Disk quota exceeded|Out of diskspace")
+"""The last is git's own, for a pack or an index that it writes."""
 _DAMAGE = re.compile(
     r"does not appear to be a git repository|not a git repository|unable to read|unable to stream|failed to read|is corrupt"
     r"|bad object|inflate|repository corruption|(?m:^fatal: (?:bad tree object [0-9a-f]{40}|invalid (?:parent|commit) position|offset beyond end of pack))"
@@ -105,7 +106,7 @@ def bad_sector_of(returncode: int | None) -> Corrupt | None:
 
 def lacks_space(stderr: str) -> bool:
     """Whether git found the disk full."""
-    return _NO_SPACE in _own_words(stderr)
+    return bool(_NO_SPACE.search(_own_words(stderr)))
 
 
 def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError:

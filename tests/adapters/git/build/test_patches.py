@@ -167,13 +167,16 @@ async def test_a_path_too_deep_to_be_removed_is_not_checked_out(site: Site, tmp_
     [
         "link/No space left on device",
         "No space left on device",
+        "Out of diskspace",
+        "Disk quota exceeded",
         f"../could not read {'a' * 40}",
         "link/failed to read",
         "link/it is corrupt",
     ],
 )
 async def test_a_path_says_nothing_of_the_disk(site: Site, tmp_path: Path, path: str) -> None:
-    tree = tree_of(site, {b"link": ("120000", b"d"), b"No space left on device/file": ("100644", b"old\n")})
+    in_the_way = "other" if "/" in path else path
+    tree = tree_of(site, {b"link": ("120000", b"d"), f"{in_the_way}/file".encode(): ("100644", b"old\n")})
     (patch := tmp_path / "patch").write_text(creating(path))
     assert await by_us(site, tree, patch) is None
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import hashlib
+import os
+import subprocess
 from contextlib import aclosing
 from dataclasses import replace
 from pathlib import Path
@@ -13,6 +16,7 @@ import pytest
 from meshnode.base.errors import Corrupt, Fenced, InvalidRequest, Overloaded
 from meshnode.base.ids import ObjectId, RoundId
 from meshnode.config import PushSettings
+from meshnode.git.disk.files import disk_full
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.ingest import pack_refusal
 from meshnode.git.replica.packs import open_pack
@@ -386,6 +390,15 @@ async def test_a_damaged_repository_cannot_be_packed(git_disk: GitTestDisk) -> N
 
     with pytest.raises(Corrupt):
         await all_bytes(stores, KEY, [third], [])
+
+
+def test_git_has_several_words_for_a_full_disk(tmp_path: Path) -> None:
+    subprocess.run(["git", "init", "--quiet", str(tmp_path)], check=True)
+    with Path("/dev/full").open("wb") as full:
+        command = ["git", "pack-objects", "--stdout"]
+        done = subprocess.run(command, cwd=tmp_path, input=b"", stdout=full, stderr=subprocess.PIPE, check=False)
+    for words in (done.stderr.decode(), f"fatal: write error: {os.strerror(errno.EDQUOT)}\n"):
+        assert pack_refusal(words, 10).message == disk_full().message
 
 
 def test_gits_last_words_tell_a_full_disk_and_a_large_pack_from_a_bad_one() -> None:
