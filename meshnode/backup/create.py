@@ -256,7 +256,8 @@ class BackupRun:
                 async for answer in answers:
                     await self._pace.take(len(answer.data))
                     tap.feed(answer.data)
-                    yield answer.data
+                    if answer.data:  # else it would be taken for the end, before the signature
+                        yield answer.data
 
             data = passed_on()
             beginning = await anext(data, b"")

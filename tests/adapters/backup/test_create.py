@@ -14,7 +14,7 @@ from meshnode.backup.library import Library
 from meshnode.backup.manifest import SavedRepository
 from meshnode.backup.rebuild import Rebuilder
 from meshnode.backup.storage import StorageFailed
-from meshnode.base.errors import Corrupt, PeerUnavailable, RepositoryNotFound
+from meshnode.base.errors import Corrupt, PeerUnavailable, RepositoryNotFound, Unauthenticated
 from meshnode.git.process.command import GitCommands
 from tests.adapters.backup.conftest import HOUR_MS
 from tests.adapters.backup.fake_cluster import FakeCluster, Repository
@@ -251,6 +251,21 @@ async def test_a_run_that_is_ended_leaves_the_last_backup_and_the_next_goes_on(
     await back_up()
     assert sorted(cluster.reads) == ["a/1", "a/2", "a/4", "a/5"]
     await check_restores(storage, tmp_path, *repositories)
+
+
+async def test_an_answer_is_read_to_its_signature_whatever_it_begins_with(cluster: FakeCluster, back_up: Any) -> None:
+    cluster.add("a/one")
+    read = cluster.read
+
+    async def forged(name: str, known: Any) -> AsyncIterator[Any]:
+        first = await anext(read(name, known))
+        first.position.generation += 1
+        yield first
+        yield type(first)()
+        raise Unauthenticated("the answer is not signed")
+
+    cluster.read = forged
+    assert [one.name for one in (await back_up()).not_saved] == ["a/one"]
 
 
 class FullStorage(DirectoryStorage):
