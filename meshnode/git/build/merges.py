@@ -4,10 +4,11 @@ r"""Merges without a working tree: by a worker where that can be done (`git/work
                               \-> any doubt: `git merge-tree --write-tree`, and what it says of conflicts
 
 Git 2.39 merges two commits only and takes no merge base and no strategy option. Three trees are merged through commits
-made for the purpose, whose only parent has the base as its tree; one side is favoured by merging the texts that are left
-in conflict again, as `git merge -X ours` does while it merges.
+made for the purpose, whose only parent has the base as its tree; one side is favoured by taking it between the markers that git
+has left in a text (`conflict_markers.py`). Only where those leave a doubt is the text merged again: `git merge-file` matches lines by
+another algorithm than `git merge`, so it may settle repeated lines differently.
 
-Source: git-merge-tree(1) "OUTPUT", git-merge-file(1), git's merge-ort.c (`handle_content_merge`); docs/adr/0011.
+Source: git-merge-tree(1) "OUTPUT" and "MISTAKES TO AVOID", git-merge-file(1), git's merge-ort.c (`handle_content_merge`); docs/adr/0011.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.git.build.conflict_markers import take_side
 from meshnode.git.build.worker_merges import WorkerMerge, merge_commits, merge_trees
 from meshnode.git.build.workshop import GitWorkshop
 from meshnode.git.disk.files import on_disk
@@ -48,10 +50,21 @@ _NOBODY: Final = Person(name="nobody", email="", seconds=0)
 _MERGED: Final = frozenset({0, 1})
 _REGULAR: Final = frozenset({FileMode.REGULAR.value, FileMode.EXECUTABLE.value})
 _NOTE_FIELDS: Final = 3
+_LINE_BYTES: Final = 32
+"""To tell the lines of a text by its size."""
 _BINARY: Final = 255
 """Exit code of merge-file for what it cannot merge; below it, the number of conflicts."""
-_SETTLED: Final = frozenset({"CONFLICT (contents)", "CONFLICT (binary)"})
+_BINARY_CONFLICT: Final = "CONFLICT (binary)"
+_SETTLED: Final = frozenset({"CONFLICT (contents)", _BINARY_CONFLICT})
 """The conflicts that favouring a side settles; a file deleted here and changed there is not among them."""
+_OF_DIRECTORIES: Final = frozenset(
+    {
+        "CONFLICT (file in way of directory rename)",
+        "CONFLICT(directory rename collision)",
+        "CONFLICT(directory rename unclear split)",
+    }
+)
+"""Conflicts for which git lists no file. Not every note of a conflict is one: a clean merge may have a "CONFLICT (file/directory)"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +99,7 @@ class GitMerges:
 
     async def merge_favouring(self, ours: ObjectId, theirs: ObjectId, favour: Favour) -> MergedTree:
         """Merge two commits, related or not, by git alone."""
-        return await self._settled(await self._merge_by_git(ours, theirs), favour)
+        return await self._settled(await self._merge_by_git(ours, theirs), (ours, theirs), favour)
 
     async def merge_trees(
         self, base: ObjectId | None, ours: ObjectId, theirs: ObjectId, favour: Favour = Favour.NONE
@@ -98,8 +111,9 @@ class GitMerges:
         if base is None:
             base = await self.workshop.edit_tree(None, [])
         root = await self._stand_in(base, [])
-        merged = await self._merge_by_git(await self._stand_in(ours, [root]), await self._stand_in(theirs, [root]))
-        return await self._settled(merged, favour)
+        return await self.merge_favouring(
+            await self._stand_in(ours, [root]), await self._stand_in(theirs, [root]), favour
+        )
 
     async def list_picks(self, upstream: ObjectId, tip: ObjectId, count_max: int) -> list[ObjectId]:
         """What a rebase picks, in order: not merges, and not what upstream has as an equal patch. Raises Overloaded."""
@@ -138,40 +152,45 @@ class GitMerges:
             NewCommit(tree=tree, parents=parents, author=_NOBODY, committer=_NOBODY, message=b"stand-in\n")
         )
 
-    async def _settled(self, merged: MergedTree, favour: Favour) -> MergedTree:
-        """What is left of the conflicts where one side is favoured."""
+    async def _settled(self, merged: MergedTree, commits: tuple[ObjectId, ObjectId], favour: Favour) -> MergedTree:
+        """What is left of the conflicts of two commits where one side is favoured."""
         if favour is Favour.NONE or not merged.conflicts:
             return merged
         other = {path for note in merged.notes if is_other_conflict(note) for path in note.paths}
-        actions = [
-            TreeAction(kind=ActionKind.UPDATE, path=conflict.path, blob=oid)
-            for conflict in merged.conflicts
-            if conflict.path not in other and (oid := await self._favoured(conflict, favour)) is not None
-        ]
-        if not actions:
+        binary = {path for note in merged.notes if note.kind == _BINARY_CONFLICT for path in note.paths}
+        conflicts = [one for one in merged.conflicts if one.path not in other and _is_of_contents(one)]
+        if not conflicts:
             return merged
+        edits = await self.workshop.begin_edits(merged.tree)
+        marked = await edits.files_around({conflict.path for conflict in conflicts})
+        actions = []
+        for conflict in conflicts:
+            chosen = conflict.stages[-2 if favour is Favour.OURS else -1]
+            oid = chosen.oid
+            if chosen.mode in _REGULAR and conflict.path not in binary:
+                oid = await self._favoured(conflict, marked[conflict.path][1], commits, favour)
+            actions.append(TreeAction(kind=ActionKind.UPDATE, path=conflict.path, blob=oid))
         tree = await self.workshop.edit_tree(merged.tree, actions)
         settled = {action.path for action in actions}
+        left = tuple(one for one in merged.conflicts if one.path not in settled)
         return replace(
             merged,
             tree=tree,
-            conflicts=tuple(one for one in merged.conflicts if one.path not in settled),
+            conflicts=left or _conflicts_of_directories(merged.notes),
             notes=tuple(one for one in merged.notes if one.kind not in _SETTLED or not settled.intersection(one.paths)),
         )
 
-    async def _favoured(self, conflict: MergeConflict, favour: Favour) -> ObjectId | None:
-        """The blob that settles a conflict; None where taking a side settles nothing."""
-        by_number = {stage.number: stage for stage in conflict.stages}
-        ours, theirs = by_number.get(2), by_number.get(3)
-        if ours is None or theirs is None:
-            return None
-        chosen = ours if favour is Favour.OURS else theirs
-        if ours.mode == theirs.mode == FileMode.SYMLINK.value:
-            return chosen.oid
-        if not {ours.mode, theirs.mode} <= _REGULAR:
-            return None
-        base = by_number.get(1)
-        sides = [ours.oid, None if base is None or base.mode not in _REGULAR else base.oid, theirs.oid]
+    async def _favoured(
+        self, conflict: MergeConflict, marked: ObjectId, commits: tuple[ObjectId, ObjectId], favour: Favour
+    ) -> ObjectId:
+        """The blob that settles a conflict of two texts; `marked` is the one that git has left."""
+        *bases, ours, theirs = conflict.stages
+        side, chosen = (0, ours) if favour is Favour.OURS else (1, theirs)
+        text, own = [await self.workshop.read(oid, ObjectKind.BLOB) for oid in (marked, chosen.oid)]
+        taken = await in_background(len(text) // _LINE_BYTES, take_side, text, commits, side, own)
+        if taken is not None:
+            return await self.workshop.write_blob(taken)
+        sides = [ours.oid, bases[0].oid if bases and bases[0].mode in _REGULAR else None, theirs.oid]
         contents = [b"" if oid is None else await self.workshop.read(oid, ObjectKind.BLOB) for oid in sides]
         with TemporaryDirectory(dir=await self.workshop.directory()) as folder:
             paths = [Path(folder) / name for name in ("ours", "base", "theirs")]
@@ -185,6 +204,15 @@ class GitMerges:
         if done.returncode == _BINARY:
             return chosen.oid
         return await self.workshop.write_blob(done.stdout)
+
+
+def _is_of_contents(conflict: MergeConflict) -> bool:
+    """Whether both sides have a file, or both a link, and git knows which mode it is to have."""
+    modes = {stage.number: stage.mode for stage in conflict.stages}
+    base, ours, theirs = modes.get(1), modes.get(2), modes.get(3)
+    if ours == theirs == FileMode.SYMLINK.value:
+        return True
+    return {ours, theirs} <= _REGULAR and (ours == theirs or base in {ours, theirs})
 
 
 def is_other_conflict(note: MergeNote) -> bool:
@@ -219,8 +247,11 @@ def parse_merge(output: bytes) -> MergedTree:
             at += _NOTE_FIELDS + count
     except (ValueError, IndexError) as error:
         raise Corrupt("git's answer to a merge makes no sense", output=repr(output[:200])) from error
-    return MergedTree(
-        tree=tree,
-        conflicts=tuple(MergeConflict(path=path, stages=tuple(found)) for path, found in stages.items()),
-        notes=tuple(notes),
-    )
+    conflicts = tuple(MergeConflict(path=path, stages=tuple(found)) for path, found in stages.items())
+    return MergedTree(tree=tree, conflicts=conflicts or _conflicts_of_directories(notes), notes=tuple(notes))
+
+
+def _conflicts_of_directories(notes: Sequence[MergeNote]) -> tuple[MergeConflict, ...]:
+    """What keeps a merge from being clean although no file is in conflict: paths without stages."""
+    paths = dict.fromkeys(note.paths[0] for note in notes if note.kind in _OF_DIRECTORIES)
+    return tuple(MergeConflict(path=path, stages=()) for path in paths)
