@@ -15,10 +15,13 @@ from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import ObjectId
 from meshnode.engine.write.recipe_context import Base, Made, RecipeContext, existing
 from meshnode.ports import (
+    ActionKind,
     ApplyMailbox,
     CommitFacts,
     EmptyPick,
     Favour,
+    FileMode,
+    MergeConflict,
     MergedTree,
     MergeMode,
     MergeRelation,
@@ -69,16 +72,51 @@ async def resolve_conflicts(
 ) -> Made:
     """Merge, with the caller's actions done to what git leaves; every path in conflict must be among them."""
     head, theirs = existing(base), (await context.resolve(base, operation.merge.revision)).oid
+    if await context.workshop.merges.relate(head, theirs) is MergeRelation.CONTAINED:
+        return Made(outcome=Outcome.UP_TO_DATE)
     merged = await context.workshop.merges.merge(
         head, theirs, operation.merge.favour, is_unrelated_allowed=operation.merge.is_unrelated_allowed
     )
-    touched = {path for action in actions for path in (action.path, action.source)}
-    left = tuple(conflict for conflict in merged.conflicts if conflict.path not in touched)
+    left = _unsettled(merged.conflicts, actions)
     if left:
         return Made(outcome=Outcome.CONFLICTS, merged=replace(merged, conflicts=left))
-    tree = await context.workshop.edit_tree(merged.tree, actions)
+    tree = await context.workshop.edit_tree(merged.tree, _fitted(merged.conflicts, actions))
     new = await context.workshop.write_commit(merge_commit(operation.merge, tree, head, theirs))
     return Made(new=new, has_objects=True, haves=[head, theirs])
+
+
+def _unsettled(conflicts: Sequence[MergeConflict], actions: Sequence[TreeAction]) -> tuple[MergeConflict, ...]:
+    """The conflicts of files that no action settles. A mode settles none of two contents: git's markers would stay."""
+    with_mode = {action.path for action in actions if action.kind is ActionKind.CHMOD}
+    named = {path for action in actions if action.kind is not ActionKind.CHMOD for path in (action.path, action.source)}
+    return tuple(
+        conflict
+        for conflict in conflicts
+        if conflict.stages
+        and conflict.path not in named
+        and (conflict.path not in with_mode or len({one.oid for one in conflict.stages if one.number != 1}) > 1)
+    )
+
+
+def _fitted(conflicts: Sequence[MergeConflict], actions: Sequence[TreeAction]) -> list[TreeAction]:
+    """The actions for the tree of a merge, which lacks the old name of a file that both sides have renamed.
+
+    That name is in conflict all the same, so it can be deleted, which takes nothing, or updated, which brings it back.
+    """
+    gone = {one.path: one.stages[0] for one in conflicts if [stage.number for stage in one.stages] == [1]}
+    fitted = []
+    for action in actions:
+        old = gone.pop(action.path, None)
+        if (
+            old is None
+            or action.expected not in {None, old.oid}
+            or action.kind not in {ActionKind.DELETE, ActionKind.UPDATE}
+        ):
+            fitted.append(action)
+        elif action.kind is ActionKind.UPDATE:
+            mode = action.mode or next((mode for mode in FileMode if mode.value == old.mode), None)
+            fitted.append(replace(action, kind=ActionKind.PUT, mode=mode, expected=None))
+    return fitted
 
 
 async def apply_patches(context: RecipeContext, operation: ApplyMailbox, patches: Sequence[Patch], base: Base) -> Made:

@@ -17,20 +17,25 @@ from tests.e2e.api.workbench import (
     AUTHOR,
     COMMITTER,
     MAIN,
+    UP_TO_DATE,
     WRITTEN,
     Clone,
     File,
     Pair,
     check_everywhere,
+    chmod,
     commit_files,
     create,
     delete,
+    move,
+    operate,
     put,
     update,
 )
 from tests.e2e.cluster import Cluster
 
 A = "refs/heads/conflict-a"
+B = "refs/heads/conflict-b"
 CONFLICTS = pb.OperationResponse.OUTCOME_CONFLICTS
 
 
@@ -108,6 +113,13 @@ def test_a_patch_that_does_not_fit_is_merged_or_told_of(pair: Pair) -> None:
     assert moved
 
 
+def test_a_patch_that_is_there_already_stops_the_mailbox(pair: Pair) -> None:
+    _, api, name, clone = pair
+    answer = apply(api, name, mailbox(clone, "-1", "topic-a") + mailbox(clone, "-1", "conflict-a"))
+    assert (answer.outcome, answer.stopped_at) == (pb.OperationResponse.OUTCOME_EMPTY, "2")
+    assert (answer.oid, answer.round_id) == (clone.oid("conflict-a"), "")
+
+
 def test_a_file_that_both_sides_add_is_a_conflict_and_is_written_nowhere(api: Api, odd: str, tmp_path: Path) -> None:
     """Git checks such a file out, though it is told to change only its index."""
     target = tmp_path / "planted"
@@ -126,6 +138,7 @@ def test_a_file_that_both_sides_add_is_a_conflict_and_is_written_nowhere(api: Ap
     [
         (b"", "mail"),
         (b"no mailbox at all\n", "no author"),
+        (b"From: A <a@b>\nSubject: x\n\n---\n--- /dev/null\n+++ b/new\n@@ -0,0 +1 @@\n+new\n", "no date"),
         (
             b"From a Mon Sep 17 00:00:00 2001\nFrom: A <a@b>\nDate: Sun, 13 Sep 2020 12:26:40 +0000\nSubject: x\n\nbody\n",
             "patch",
@@ -186,6 +199,51 @@ def test_conflicts_settled_by_the_caller_are_the_merge_git_makes(pair: Pair) -> 
     assert answer.outcome == WRITTEN
     assert answer.oid == clone.oid("HEAD")
     check_everywhere(cluster, name, A, answer.oid)
+
+
+def test_the_old_name_of_a_file_that_both_sides_renamed_is_deleted_or_brought_back(pair: Pair) -> None:
+    cluster, api, name, clone = pair
+    old = {"one": b"first\n", "two": b"second\n"}
+    base = commit_files(
+        api, name, *(create(f"n/{path}", text, mode=pb.FILE_MODE_EXECUTABLE) for path, text in old.items())
+    )
+    sides = {"branch": "refs/heads/a", "revision": "b"}
+    for side in "ab":
+        moves = [move(f"n/{path}", f"n/{path}.{side}") for path in old]
+        commit_files(api, name, *moves, branch=f"refs/heads/{side}", start_revision=base.oid)
+    assert resolve(api, name, [], **sides).conflict_count == 6
+    actions = [delete("n/one"), put("n/one.a", b"kept\n"), delete("n/one.b")]
+    actions += [update("n/two", b"back\n"), delete("n/two.a"), delete("n/two.b")]
+    answer = resolve(api, name, actions, **sides)
+    clone.run("fetch", "--quiet", cluster.url(1, name), "a")
+    listed = clone.run("ls-tree", "--format=%(objectmode) %(objectsize) %(path)", f"{answer.oid}:n")
+    assert listed.splitlines() == ["100755 5 one.a", "100755 5 two"]
+
+
+def test_a_mode_settles_a_conflict_of_modes_and_none_of_lines(api: Api, odd: str) -> None:
+    commit_files(api, odd, create("run", b"same\n"), branch=A)
+    commit_files(api, odd, create("run", b"same\n", mode=pb.FILE_MODE_EXECUTABLE), branch=B)
+    assert resolve(api, odd, []).conflict_count == 2
+    answer = resolve(api, odd, [chmod(path, pb.FILE_MODE_EXECUTABLE) for path in ("run", "src/numbers.txt")])
+    assert (answer.outcome, [one.path for one in answer.conflicts]) == (CONFLICTS, [b"src/numbers.txt"])
+
+
+def test_a_conflict_that_somebody_has_settled_meanwhile_is_not_settled_again(api: Api, odd: str) -> None:
+    first = resolve(api, odd, [update("src/numbers.txt", b"first\n")])
+    for revision in ("conflict-b", "conflict-a"):
+        second = resolve(api, odd, [update("src/numbers.txt", b"second\n")], revision=revision)
+        assert (second.outcome, second.oid) == (UP_TO_DATE, first.oid)
+
+
+def test_a_new_file_in_a_directory_that_was_split_is_merged_only_by_the_caller(api: Api, odd: str) -> None:
+    base = commit_files(api, odd, create("d/a", b"a\n"), create("d/b", b"b\n")).oid
+    late = commit_files(api, odd, create("d/new", b"new\n"), branch="refs/heads/late", start_revision=base).oid
+    commit_files(api, odd, move("d/a", "x/a"), move("d/b", "y/b"))
+    merge = pb.MergeRequest(repository=odd, branch=MAIN, revision=late, author=AUTHOR, message="m")
+    pick = pb.CherryPickRequest(repository=odd, branch=MAIN, revisions=[late], committer=COMMITTER)
+    for answer in (operate(api, "Merge", merge), operate(api, "CherryPick", pick)):
+        assert (answer.outcome, list(answer.conflicts)) == (CONFLICTS, [pb.MergeConflict(path=b"d")])
+    assert resolve(api, odd, [move("d/new", "x/new")], branch=MAIN, revision=late).outcome == WRITTEN
 
 
 @pytest.mark.parametrize(
