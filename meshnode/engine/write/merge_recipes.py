@@ -72,8 +72,6 @@ async def resolve_conflicts(
 ) -> Made:
     """Merge, with the caller's actions done to what git leaves; every path in conflict must be among them."""
     head, theirs = existing(base), (await context.resolve(base, operation.merge.revision)).oid
-    if await context.workshop.merges.relate(head, theirs) is MergeRelation.CONTAINED:
-        return Made(outcome=Outcome.UP_TO_DATE)
     merged = await context.workshop.merges.merge(
         head, theirs, operation.merge.favour, is_unrelated_allowed=operation.merge.is_unrelated_allowed
     )

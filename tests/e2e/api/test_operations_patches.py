@@ -17,7 +17,6 @@ from tests.e2e.api.workbench import (
     AUTHOR,
     COMMITTER,
     MAIN,
-    UP_TO_DATE,
     WRITTEN,
     Clone,
     File,
@@ -228,11 +227,15 @@ def test_a_mode_settles_a_conflict_of_modes_and_none_of_lines(api: Api, odd: str
     assert (answer.outcome, [one.path for one in answer.conflicts]) == (CONFLICTS, [b"src/numbers.txt"])
 
 
-def test_a_conflict_that_somebody_has_settled_meanwhile_is_not_settled_again(api: Api, odd: str) -> None:
+def test_a_conflict_that_somebody_has_settled_meanwhile_is_settled_again_only_without_an_expectation(
+    api: Api, odd: str
+) -> None:
     first = resolve(api, odd, [update("src/numbers.txt", b"first\n")])
-    for revision in ("conflict-b", "conflict-a"):
-        second = resolve(api, odd, [update("src/numbers.txt", b"second\n")], revision=revision)
-        assert (second.outcome, second.oid) == (UP_TO_DATE, first.oid)
+    actions = [update("src/numbers.txt", b"second\n")]
+    with pytest.raises(RefConflict):
+        resolve(api, odd, actions, expected_oid=first.previous_oid)
+    second = resolve(api, odd, actions)
+    assert (second.outcome, second.previous_oid) == (WRITTEN, first.oid)
 
 
 def test_a_new_file_in_a_directory_that_was_split_is_merged_only_by_the_caller(api: Api, odd: str) -> None:
