@@ -19,7 +19,7 @@ HEADERS_BYTES_MAX: Final = 256 << 10
 """Longest headers of one commit: a merge of signed tags holds them in its headers, an octopus a line for each
 parent."""
 FIELDS_BYTES: Final = 500
-"""What a commit takes in an answer beside its message: ids, names, dates."""
+"""What a commit takes in an answer beside its message: ids, dates, names of a usual length."""
 
 
 class GitCommits:
@@ -41,7 +41,7 @@ class GitCommits:
         room = bytes_max
         for start in range(0, len(oids), PORTION):
             for commit in await self._portion(key, oids[start : start + PORTION], message_bytes_max):
-                size = FIELDS_BYTES + len(commit.message) + len(commit.oid) * len(commit.parents)
+                size = _size_in_answer(commit)
                 if size > room and commits:
                     return commits
                 room -= size
@@ -72,6 +72,12 @@ class GitCommits:
         if data.find(b"\n\n", 0, HEADERS_BYTES_MAX) < 0 and size > HEADERS_BYTES_MAX:
             raise TooLarge("a commit's headers are too large", oid=oid, bytes_max=HEADERS_BYTES_MAX)
         return parse_commit(oid, data, size=size, message_bytes_max=message_bytes_max)
+
+
+def _size_in_answer(commit: Commit) -> int:
+    author, committer = commit.author, commit.committer
+    people = len(author.name) + len(author.email) + len(committer.name) + len(committer.email)
+    return max(FIELDS_BYTES, people) + len(commit.message) + len(commit.oid) * len(commit.parents)
 
 
 def _checked(oid: ObjectId, info: ObjectInfo | None) -> ObjectInfo:
