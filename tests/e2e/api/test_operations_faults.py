@@ -145,6 +145,29 @@ def test_a_commit_whose_parent_is_thrown_away_meanwhile_is_built_anew(fragile: C
     check_everywhere(fragile, name, MAIN, list_refs(fragile.url(1, name))[MAIN])
 
 
+def test_a_commit_whose_branch_goes_ahead_meanwhile_loses_nothing_of_that(
+    fragile: Cluster, own: Api, name: str
+) -> None:
+    node = int(commit_files(own, name, put("a", b"a")).position.node[1:])
+
+    def is_packed() -> bool:
+        return any("pack-objects" in line for line in fragile.git_processes(node))
+
+    for number in range(3):
+        ahead = commit_files(own, name, put("b", b"%d" % number), branch=f"refs/heads/{number}", start_revision="main")
+        update = ref_pb2.RefUpdate(name=MAIN, new_oid=ahead.oid, expected_oid=list_refs(fragile.url(1, name))[MAIN])
+        forward = ref_pb2.UpdateRefsRequest(repository=name, updates=[update]).SerializeToString()
+
+        async def compete(channel: SignedChannel, forward: bytes = forward) -> tuple[Any, Any]:
+            large = asyncio.create_task(committed(channel, put("c", os.urandom(4 << 20)), repository=name))
+            await asyncio.to_thread(wait_until, lambda: large.done() or is_packed())
+            moving = channel.unary("/mesh.v1.RefService/UpdateRefs", forward, timeout_ms=60_000)
+            return await asyncio.gather(large, moving, return_exceptions=True)
+
+        answer, moved = own.run(compete, node)
+        assert answer.previous_oid == (ahead.oid if isinstance(moved, bytes) else update.expected_oid)
+
+
 def test_commits_that_compete_with_pushes_land_or_are_refused(
     fragile: Cluster, own: Api, name: str, tmp_path: Path
 ) -> None:

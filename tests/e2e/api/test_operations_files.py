@@ -293,6 +293,13 @@ def test_a_repetition_takes_effect_once_through_any_node(cluster: Cluster, api: 
     assert list_refs(cluster.url(1, odd))[MAIN] == later.oid
 
 
+def test_a_key_that_wrote_to_another_branch_is_refused(cluster: Cluster, api: Api, odd: str) -> None:
+    first = commit_files(api, odd, put("once.txt", b"1\n"), request_key="once")
+    error = refused(api, odd, put("once.txt", b"1\n"), request_key="once", branch="refs/heads/topic-a")
+    assert (type(error), error.fields) == (InvalidRequest, {"request_key": "once"})
+    assert cluster.generation(odd) == first.position.generation
+
+
 def test_without_a_time_it_is_now_and_the_author_commits(cluster: Cluster, api: Api, odd: str) -> None:
     who = pb.Person(name=" Ada, ", email="<ada@example.org"[1:])
     answer = commit_files(api, odd, put("now.txt", b"1\n"), author=who, committer=None)

@@ -416,6 +416,21 @@ async def test_limit_of_files_says_how_many_there_are(tmp_path: Path) -> None:
             assert totals == DiffSummary(1_200, shown, 1_200, 0, True, DiffLimit.FILES)
 
 
+async def test_files_whose_changes_do_not_count_are_listed_within_the_limit(tmp_path: Path) -> None:
+    async with opened(tmp_path) as disk:
+        old = disk.tree(dict.fromkeys((b"a", b"b", b"c"), ("100644", b"x y\n")))
+        new = disk.tree({b"a": ("100644", b"x  y\n"), b"b": ("100644", b"z\n"), b"c": ("100644", b"x   y\n")})
+        options = DiffOptions(whitespace=Whitespace.ALL)
+        for count in (1, 2, 3):
+            files, summary = await disk.compare(old, new, options, DiffLimits(files_max=count))
+            assert [(bool(file.hunks), file.end.is_counted) for file in files] == [
+                (False, True),
+                (True, True),
+                (False, True),
+            ][:count]
+            assert (summary.files, summary.limit) == (3, None if count == 3 else DiffLimit.FILES)
+
+
 async def test_file_of_many_lines_comes_in_portions(tmp_path: Path) -> None:
     async with opened(tmp_path) as disk:
         content = lines_of(60_000)

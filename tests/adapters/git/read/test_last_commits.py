@@ -10,7 +10,7 @@ from typing import NoReturn
 
 import pytest
 
-from meshnode.base.errors import MeshError
+from meshnode.base.errors import DeadlineExceeded, MeshError
 from meshnode.base.ids import ObjectId, PartitionId, RepositoryId
 from meshnode.base.paths import TreePath
 from meshnode.core.round import ReplicaKey
@@ -169,6 +169,31 @@ async def test_search_goes_no_further_than_to_where_another_one_began(tmp_path: 
         assert after == LastChanges({b"new": line[0], b"old": line[-1]}, is_complete=True)
         with pytest.raises(AssertionError, match="git was asked"):
             await last.find(KEY, line[6], TreePath(b""), names, time_ms=30_000)
+
+
+class Slow(Queries):
+    """Runs out of time for a history once."""
+
+    is_late = True
+
+    def records(self, *args, **options):
+        if self.is_late:
+            self.is_late = False
+            return late()
+        return super().records(*args, **options)
+
+
+async def late() -> AsyncIterator[bytes]:
+    yield b""
+    raise DeadlineExceeded("git took too long")
+
+
+async def test_search_that_takes_too_long_tells_what_it_found_and_is_not_remembered(tmp_path: Path) -> None:
+    async with searching(tmp_path, Slow) as (path, last):
+        line = line_of(path, 3 * sum(AHEAD))
+        first, second = [await last.find(KEY, line[0], TreePath(b""), [b"new", b"old"], time_ms=30_000) for _ in "12"]
+        assert first == LastChanges({b"new": line[0]}, is_complete=False)
+        assert second == LastChanges({b"new": line[0], b"old": line[-1]}, is_complete=True)
 
 
 async def test_missing_directory_is_reported_by_git(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from meshnode.base.errors import InvalidRequest
+from meshnode.base.errors import InvalidRequest, Overloaded
 from meshnode.git.replica.archive import Archive, extract
 
 
@@ -75,3 +75,10 @@ def test_references_in_a_table_are_refused_with_what_to_do(bare: Path) -> None:
         config.write("[extensions]\n\trefStorage = reftable\n")
     with pytest.raises(InvalidRequest, match="git refs migrate"):
         packed(bare)
+
+
+def test_an_archive_that_unpacks_to_too_much_is_refused_before_anything_is_written(bare: Path) -> None:
+    (bare / "objects" / "pack" / f"pack-{'a' * 40}.pack").write_bytes(bytes(1 << 20))
+    with pytest.raises(Overloaded, match="unpacks to too much"):
+        packed(bare)
+    assert not bare.with_suffix(".out").exists()
