@@ -258,7 +258,9 @@ class _Files:
         elif own and kind < 0.6:
             del self.tree[self._chance.choice(own)]
         else:
-            directory = self._chance.choice(["", *{path.rpartition("/")[0] + "/" for path in self.tree if "/" in path}])
+            directory = self._chance.choice(
+                ["", *sorted({path.rpartition("/")[0] + "/" for path in self.tree if "/" in path})]
+            )
             text = "".join(f"{side} {number} {self._chance.random()}\n" for number in range(5))
             self._put(f"{directory}new-{side}-{self._chance.randint(0, 9)}", (FILE, text))
 
