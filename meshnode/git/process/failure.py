@@ -48,6 +48,8 @@ _ENDED: Final = (signal.SIGKILL, signal.SIGTERM)
 """What a kernel without memory sends, and a service manager."""
 _CRASHED: Final = (signal.SIGBUS, signal.SIGSEGV)
 """What damage may do: a bad sector ends git by the first, and newer gits end by the second where they compare a rotten file."""
+_OWN_BUG = re.compile(r"^(?:git|BUG): ([\w/-]+\.c:\d+): ", re.MULTILINE)
+"""An assertion that failed. Some merges of renames end so, on any replica and in a clone."""
 _CHILD_CRASHED = re.compile(rf"^error: \S+ died of signal ({signal.SIGBUS:d}|{signal.SIGSEGV:d})$", re.MULTILINE)
 _CHILD_ENDED = re.compile(rf"^error: \S+ died of signal ({signal.SIGKILL:d}|{signal.SIGTERM:d})$", re.MULTILINE)
 _LACK = re.compile(
@@ -116,6 +118,8 @@ def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError
     own = _own_words("\n".join(lines)).strip()
     if (child := _CHILD_CRASHED.search(own)) or -returncode in _CRASHED:
         return Corrupt(f"git crashed before it could {what}", signal=int(child[1]) if child else -returncode)
+    if returncode == -signal.SIGABRT and (bug := _OWN_BUG.search(own)):
+        return MeshError(f"git met a bug of its own before it could {what}", place=bug[1])
     if returncode < 0:
         killed = MeshError(f"git was killed before it could {what}", signal=-returncode)
         return hindrance_of("git", returncode, "") or killed

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 
-from meshnode.base.errors import Corrupt
+from meshnode.base.errors import Corrupt, MeshError
 from meshnode.git.process.failure import failure_of, stored_damage
 
 OID = "a" * 40
@@ -54,3 +54,19 @@ def test_an_index_that_points_beyond_its_files_is_damage(what, tmp_path):
 )
 def test_a_crash_has_another_replica_asked_and_this_one_looked_at(returncode, stderr, is_damage, tmp_path):
     assert isinstance(failure_of("read objects", returncode, stderr, tmp_path), Corrupt) is is_damage
+
+
+@pytest.mark.parametrize(
+    "stderr",
+    [
+        "git: merge-ort.c:2056: handle_content_merge: Assertion `(S_IFMT & a->mode) == (S_IFMT & b->mode)' failed.\n",
+        "BUG: merge-ort.c:2056: unsupported object type in the tree\n",
+    ],
+)
+def test_an_assertion_of_git_is_neither_damage_nor_a_kill(stderr, tmp_path):
+    error = failure_of("merge", -signal.SIGABRT, stderr, tmp_path)
+    assert type(error) is MeshError
+    assert (error.message, error.fields) == (
+        "git met a bug of its own before it could merge",
+        {"place": "merge-ort.c:2056"},
+    )
