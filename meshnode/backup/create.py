@@ -13,9 +13,9 @@ from __future__ import annotations
 import hashlib
 import json
 import logging
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Container, Iterable, Mapping, Sequence
 from contextlib import aclosing
-from dataclasses import field
+from dataclasses import field, replace
 from typing import Any, Final
 
 from meshnode import __version__
@@ -194,12 +194,12 @@ class BackupRun:
         changed = []
         for listed in listing:
             known = before.get(listed.id)
-            if known is not None and known.is_believed and _is_same(known.raw, listed):
+            if known is not None and known.is_believed and not listed.unreadable and _is_same(known.raw, listed):
                 lines[listed.id] = known.line
             else:
                 changed.append(listed)
         self.read = len(changed)
-        batch = _Batch(run=self, before=before, lines=lines)
+        batch = _Batch(run=self, before=before, lines=lines, names={one.name for one in listing})
         for look in range(LOOKS):
             batch.is_last_look = look == LOOKS - 1
             await batch.save([one for one in changed if one.fork_root_id in {"", one.id}])
@@ -317,6 +317,8 @@ class _Batch:
     before: Mapping[str, _Before]
     lines: dict[str, bytes]
     """What is saved, by repository id."""
+    names: Container[str]
+    """Those that the cluster has told."""
     not_saved: list[NotSaved] = field(default_factory=list)
     gone: set[str] = field(default_factory=set)
     """Repositories whose name led nowhere, or to others."""
@@ -335,7 +337,13 @@ class _Batch:
     async def _save(self, listed: backup_pb2.RepositoryState) -> None:
         before = self.before.get(listed.id)
         old = None if before is None else _decoded(before.line)
+        if not listed.name:
+            await self._keep_nameless(listed, old)
+            return
+        if listed.unreadable and old is not None:
+            listed.config.update(old.config)
         base = None if before is None or not before.is_believed else old
+        reason = listed.unreadable
         try:
             saved: SavedRepository | None = await self.run.save(listed, base, self._root(listed))
             self._silent = 0
@@ -348,13 +356,24 @@ class _Batch:
             self._silent = self._silent + 1 if isinstance(error, PeerUnavailable) else 0
             if self._silent >= SILENT_MAX:
                 raise
-            kept = 0 if old is None else old.last.generation
-            reason = str(error)[:500]
-            self.not_saved.append(NotSaved(id=listed.id, name=listed.name, reason=reason, kept_generation=kept))
+            reason = str(error)
             self._kept.add(listed.id)
             saved = None if old is None else _saved(listed, old.parts)
+        await self._enter(listed.id, listed.name, saved, reason)
+
+    async def _keep_nameless(self, listed: backup_pb2.RepositoryState, old: SavedRepository | None) -> None:
+        """Keep what there is of a repository without a readable record, under the name that it had where that is free."""
+        name = RepositoryName(f"unreadable/{listed.id}") if old is None or old.name in self.names else old.name
+        self._kept.add(listed.id)
+        await self._enter(listed.id, name, None if old is None else replace(old, name=name), listed.unreadable)
+
+    async def _enter(self, repository: str, name: str, saved: SavedRepository | None, lack: str) -> None:
+        """Put into the backup what it has of a repository; `lack` says why that is not all."""
+        if lack:
+            kept = 0 if saved is None else saved.last.generation
+            self.not_saved.append(NotSaved(id=repository, name=name, reason=lack[:500], kept_generation=kept))
         if saved is not None:
-            line = self.lines[listed.id] = encode_repository(saved)
+            line = self.lines[repository] = encode_repository(saved)
             await self._note(line)
 
     def _root(self, listed: backup_pb2.RepositoryState) -> SavedRepository | None:

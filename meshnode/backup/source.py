@@ -31,7 +31,7 @@ class Source(Protocol):
         ...
 
     async def list_repositories(self) -> Sequence[backup_pb2.RepositoryState]:
-        """All repositories, without their content."""
+        """All repositories, without their content; one whose record cannot be read has no name."""
         ...
 
     def read(self, name: str, known: Sequence[str]) -> AsyncIterator[backup_pb2.ReadRepositoryResponse]:
@@ -69,9 +69,9 @@ class ClusterSource:
         return (await self.cluster.get_status(cluster_pb2.GetStatusRequest())).cluster_id
 
     async def list_repositories(self) -> list[backup_pb2.RepositoryState]:
-        """All repositories, by id."""
+        """All repositories."""
         pages = self.backup.list_repository_states(backup_pb2.ListRepositoryStatesRequest())
-        return [repository async for page in pages for repository in page.repositories]
+        return [repository async for page in pages for repository in (*page.repositories, *page.unreadable)]
 
     def read(self, name: str, known: Sequence[str]) -> AsyncIterator[backup_pb2.ReadRepositoryResponse]:
         """One repository without what `known` lead to."""

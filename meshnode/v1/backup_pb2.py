@@ -26,7 +26,7 @@ from meshnode.v1 import annotations_pb2 as mesh_dot_v1_dot_annotations__pb2
 from meshnode.v1 import common_pb2 as mesh_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14mesh/v1/backup.proto\x12\x07mesh.v1\x1a\x19mesh/v1/annotations.proto\x1a\x14mesh/v1/common.proto\"\x1d\n\x1bListRepositoryStatesRequest\"N\n\x1cListRepositoryStatesResponse\x12.\n\x0crepositories\x18\x01 \x03(\x0b\x32\x18.mesh.v1.RepositoryState\"\xc6\x02\n\x0fRepositoryState\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x12\n\ngeneration\x18\x03 \x01(\x04\x12\x13\n\x0brefs_digest\x18\x04 \x01(\t\x12,\n\robject_format\x18\x05 \x01(\x0e\x32\x15.mesh.v1.ObjectFormat\x12\x16\n\x0e\x66ork_parent_id\x18\x06 \x01(\t\x12\x14\n\x0c\x66ork_root_id\x18\x07 \x01(\t\x12\x1a\n\x12replication_factor\x18\x08 \x01(\r\x12\x13\n\x0bhead_chosen\x18\t \x01(\x08\x12\x34\n\x06\x63onfig\x18\n \x03(\x0b\x32$.mesh.v1.RepositoryState.ConfigEntry\x1a-\n\x0b\x43onfigEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"j\n\x15ReadRepositoryRequest\x12\x12\n\nrepository\x18\x01 \x01(\t\x12)\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x14.mesh.v1.Consistency\x12\x12\n\nknown_oids\x18\x03 \x03(\t\"q\n\x16ReadRepositoryResponse\x12#\n\x08position\x18\x01 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x0c\n\x04head\x18\x02 \x01(\t\x12\x16\n\x0eis_incremental\x18\x03 \x01(\x08\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x32\xdf\x01\n\rBackupService\x12o\n\x14ListRepositoryStates\x12$.mesh.v1.ListRepositoryStatesRequest\x1a%.mesh.v1.ListRepositoryStatesResponse\"\x08\x88\xe7\x18\x01\x90\xe7\x18\x03\x30\x01\x12]\n\x0eReadRepository\x12\x1e.mesh.v1.ReadRepositoryRequest\x1a\x1f.mesh.v1.ReadRepositoryResponse\"\x08\x88\xe7\x18\x01\x90\xe7\x18\x03\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14mesh/v1/backup.proto\x12\x07mesh.v1\x1a\x19mesh/v1/annotations.proto\x1a\x14mesh/v1/common.proto\"\x1d\n\x1bListRepositoryStatesRequest\"|\n\x1cListRepositoryStatesResponse\x12.\n\x0crepositories\x18\x01 \x03(\x0b\x32\x18.mesh.v1.RepositoryState\x12,\n\nunreadable\x18\x02 \x03(\x0b\x32\x18.mesh.v1.RepositoryState\"\xda\x02\n\x0fRepositoryState\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x12\n\ngeneration\x18\x03 \x01(\x04\x12\x13\n\x0brefs_digest\x18\x04 \x01(\t\x12,\n\robject_format\x18\x05 \x01(\x0e\x32\x15.mesh.v1.ObjectFormat\x12\x16\n\x0e\x66ork_parent_id\x18\x06 \x01(\t\x12\x14\n\x0c\x66ork_root_id\x18\x07 \x01(\t\x12\x1a\n\x12replication_factor\x18\x08 \x01(\r\x12\x13\n\x0bhead_chosen\x18\t \x01(\x08\x12\x34\n\x06\x63onfig\x18\n \x03(\x0b\x32$.mesh.v1.RepositoryState.ConfigEntry\x12\x12\n\nunreadable\x18\x0b \x01(\t\x1a-\n\x0b\x43onfigEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"j\n\x15ReadRepositoryRequest\x12\x12\n\nrepository\x18\x01 \x01(\t\x12)\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x14.mesh.v1.Consistency\x12\x12\n\nknown_oids\x18\x03 \x03(\t\"q\n\x16ReadRepositoryResponse\x12#\n\x08position\x18\x01 \x01(\x0b\x32\x11.mesh.v1.Position\x12\x0c\n\x04head\x18\x02 \x01(\t\x12\x16\n\x0eis_incremental\x18\x03 \x01(\x08\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\x32\xdf\x01\n\rBackupService\x12o\n\x14ListRepositoryStates\x12$.mesh.v1.ListRepositoryStatesRequest\x1a%.mesh.v1.ListRepositoryStatesResponse\"\x08\x88\xe7\x18\x01\x90\xe7\x18\x03\x30\x01\x12]\n\x0eReadRepository\x12\x1e.mesh.v1.ReadRepositoryRequest\x1a\x1f.mesh.v1.ReadRepositoryResponse\"\x08\x88\xe7\x18\x01\x90\xe7\x18\x03\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -42,15 +42,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LISTREPOSITORYSTATESREQUEST']._serialized_start=82
   _globals['_LISTREPOSITORYSTATESREQUEST']._serialized_end=111
   _globals['_LISTREPOSITORYSTATESRESPONSE']._serialized_start=113
-  _globals['_LISTREPOSITORYSTATESRESPONSE']._serialized_end=191
-  _globals['_REPOSITORYSTATE']._serialized_start=194
-  _globals['_REPOSITORYSTATE']._serialized_end=520
-  _globals['_REPOSITORYSTATE_CONFIGENTRY']._serialized_start=475
-  _globals['_REPOSITORYSTATE_CONFIGENTRY']._serialized_end=520
-  _globals['_READREPOSITORYREQUEST']._serialized_start=522
-  _globals['_READREPOSITORYREQUEST']._serialized_end=628
-  _globals['_READREPOSITORYRESPONSE']._serialized_start=630
-  _globals['_READREPOSITORYRESPONSE']._serialized_end=743
-  _globals['_BACKUPSERVICE']._serialized_start=746
-  _globals['_BACKUPSERVICE']._serialized_end=969
+  _globals['_LISTREPOSITORYSTATESRESPONSE']._serialized_end=237
+  _globals['_REPOSITORYSTATE']._serialized_start=240
+  _globals['_REPOSITORYSTATE']._serialized_end=586
+  _globals['_REPOSITORYSTATE_CONFIGENTRY']._serialized_start=541
+  _globals['_REPOSITORYSTATE_CONFIGENTRY']._serialized_end=586
+  _globals['_READREPOSITORYREQUEST']._serialized_start=588
+  _globals['_READREPOSITORYREQUEST']._serialized_end=694
+  _globals['_READREPOSITORYRESPONSE']._serialized_start=696
+  _globals['_READREPOSITORYRESPONSE']._serialized_end=809
+  _globals['_BACKUPSERVICE']._serialized_start=812
+  _globals['_BACKUPSERVICE']._serialized_end=1035
 # @@protoc_insertion_point(module_scope)

@@ -13,13 +13,15 @@ class ListRepositoryStatesRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ListRepositoryStatesResponse(_message.Message):
-    __slots__ = ("repositories",)
+    __slots__ = ("repositories", "unreadable")
     REPOSITORIES_FIELD_NUMBER: _ClassVar[int]
+    UNREADABLE_FIELD_NUMBER: _ClassVar[int]
     repositories: _containers.RepeatedCompositeFieldContainer[RepositoryState]
-    def __init__(self, repositories: _Optional[_Iterable[_Union[RepositoryState, _Mapping]]] = ...) -> None: ...
+    unreadable: _containers.RepeatedCompositeFieldContainer[RepositoryState]
+    def __init__(self, repositories: _Optional[_Iterable[_Union[RepositoryState, _Mapping]]] = ..., unreadable: _Optional[_Iterable[_Union[RepositoryState, _Mapping]]] = ...) -> None: ...
 
 class RepositoryState(_message.Message):
-    __slots__ = ("id", "name", "generation", "refs_digest", "object_format", "fork_parent_id", "fork_root_id", "replication_factor", "head_chosen", "config")
+    __slots__ = ("id", "name", "generation", "refs_digest", "object_format", "fork_parent_id", "fork_root_id", "replication_factor", "head_chosen", "config", "unreadable")
     class ConfigEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +39,7 @@ class RepositoryState(_message.Message):
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
     HEAD_CHOSEN_FIELD_NUMBER: _ClassVar[int]
     CONFIG_FIELD_NUMBER: _ClassVar[int]
+    UNREADABLE_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     generation: int
@@ -47,7 +50,8 @@ class RepositoryState(_message.Message):
     replication_factor: int
     head_chosen: bool
     config: _containers.ScalarMap[str, str]
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., generation: _Optional[int] = ..., refs_digest: _Optional[str] = ..., object_format: _Optional[_Union[_common_pb2.ObjectFormat, str]] = ..., fork_parent_id: _Optional[str] = ..., fork_root_id: _Optional[str] = ..., replication_factor: _Optional[int] = ..., head_chosen: _Optional[bool] = ..., config: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    unreadable: str
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., generation: _Optional[int] = ..., refs_digest: _Optional[str] = ..., object_format: _Optional[_Union[_common_pb2.ObjectFormat, str]] = ..., fork_parent_id: _Optional[str] = ..., fork_root_id: _Optional[str] = ..., replication_factor: _Optional[int] = ..., head_chosen: _Optional[bool] = ..., config: _Optional[_Mapping[str, str]] = ..., unreadable: _Optional[str] = ...) -> None: ...
 
 class ReadRepositoryRequest(_message.Message):
     __slots__ = ("repository", "consistency", "known_oids")

@@ -32,8 +32,16 @@ class ListedRepository:
     record: Record
     replication_factor: int
     """Replicas that its partition is to have; 0: as many as the cluster's setting says."""
-    config: Mapping[str, str]
-    """What is configured and not the default."""
+    config: Mapping[str, str] | Corrupt
+    """What is configured and not the default, or why that cannot be read."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadableRecord:
+    """A repository of which only the id is known: its record is damaged, or a newer program wrote it."""
+
+    repository: str
+    error: Corrupt
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,27 +51,27 @@ class RepositoryListing:
     catalog: Catalog
     membership: Membership
 
-    async def pages(self) -> AsyncIterator[Sequence[ListedRepository]]:
-        """All active repositories, by id. Raises CatalogUnavailable.
-
-        One whose record or configuration cannot be read, as a newer program wrote it, is left out with an error in the log.
-        """
-        configs: dict[str, Mapping[str, str]] = {}
+    async def pages(self) -> AsyncIterator[Sequence[ListedRepository | UnreadableRecord]]:
+        """All active repositories, and all that may be, by id. Raises CatalogUnavailable."""
+        configs: dict[str, Mapping[str, str] | Corrupt] = {}
         async for page in self._entries(CONFIGS):
             configs.update((entry.key.removeprefix(CONFIGS), _changed(entry)) for entry in page)
         async for page in self._entries(RECORDS):
             yield await in_background(WORK * len(page), self._list, page, configs)
 
-    def _list(self, page: Sequence[Entry], configs: Mapping[str, Mapping[str, str]]) -> list[ListedRepository]:
-        return [
-            ListedRepository(
-                record=record,
-                replication_factor=self._factor(record.partition),
-                config=configs.get(record.repository, {}),
-            )
-            for record in map(_record, page)
-            if record is not None
-        ]
+    def _list(
+        self, page: Sequence[Entry], configs: Mapping[str, Mapping[str, str] | Corrupt]
+    ) -> list[ListedRepository | UnreadableRecord]:
+        listed: list[ListedRepository | UnreadableRecord] = []
+        for record in map(_record, page):
+            if isinstance(record, UnreadableRecord):
+                listed.append(record)
+            elif record.is_live:
+                config = configs.get(record.repository, {})
+                listed.append(
+                    ListedRepository(record=record, replication_factor=self._factor(record.partition), config=config)
+                )
+        return listed
 
     def _factor(self, partition: PartitionId) -> int:
         try:
@@ -80,20 +88,19 @@ class RepositoryListing:
             last = page[-1].key
 
 
-def _record(entry: Entry) -> Record | None:
+def _record(entry: Entry) -> Record | UnreadableRecord:
     try:
-        record = decode_record(entry.value)
+        return decode_record(entry.value)
     except Corrupt as error:
         log.error("record_unreadable", extra={"key": entry.key, "error": str(error)})  # noqa: TRY400 - a fact
-        return None
-    return record if record.is_live else None
+        return UnreadableRecord(entry.key.removeprefix(RECORDS), error)
 
 
-def _changed(entry: Entry) -> Mapping[str, str]:
+def _changed(entry: Entry) -> Mapping[str, str] | Corrupt:
     try:
         config = decode_repository_config(entry.value)
     except Corrupt as error:
         log.error("configuration_unreadable", extra={"key": entry.key, "error": str(error)})  # noqa: TRY400 - a fact
-        return {}
+        return error
     defaults = texts_of(NO_CONFIG)
     return {key: value for key, value in texts_of(config).items() if value != defaults[key]}

@@ -30,7 +30,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import Copy, NodeActivity
 from meshnode.engine.orders.backup_throttle import BackupThrottle
-from meshnode.engine.orders.repository_listing import WORK, ListedRepository, RepositoryListing
+from meshnode.engine.orders.repository_listing import WORK, ListedRepository, RepositoryListing, UnreadableRecord
 from meshnode.git.read.contents import GitContents
 from meshnode.ports import Clock, Consistency, ObjectKind, Objects, RefsSnapshot, Router
 from meshnode.rpc.content.object_reads import ObjectReads
@@ -168,12 +168,21 @@ def _references(snapshot: RefsSnapshot) -> list[tuple[RefName, ObjectId]]:
     return [(name, ObjectId(oid)) for name, oid in values if oid is not None]
 
 
-def _states_message(page: Sequence[ListedRepository]) -> pb.ListRepositoryStatesResponse:
-    return pb.ListRepositoryStatesResponse(repositories=map(_state_message, page))
+def _states_message(page: Sequence[ListedRepository | UnreadableRecord]) -> pb.ListRepositoryStatesResponse:
+    return pb.ListRepositoryStatesResponse(
+        repositories=[_state_message(one) for one in page if isinstance(one, ListedRepository)],
+        unreadable=[
+            pb.RepositoryState(id=one.repository, unreadable=f"its record in the catalog cannot be read: {one.error}")
+            for one in page
+            if isinstance(one, UnreadableRecord)
+        ],
+    )
 
 
 def _state_message(listed: ListedRepository) -> pb.RepositoryState:
-    record = listed.record
+    record, config, unreadable = listed.record, listed.config, ""
+    if isinstance(config, Corrupt):
+        config, unreadable = {}, f"its configuration in the catalog cannot be read: {config}"
     return pb.RepositoryState(
         id=record.repository,
         name=record.name,
@@ -184,5 +193,6 @@ def _state_message(listed: ListedRepository) -> pb.RepositoryState:
         fork_root_id=record.fork_root,
         replication_factor=listed.replication_factor,
         head_chosen=record.is_head_chosen,
-        config=listed.config,
+        config=config,
+        unreadable=unreadable,
     )

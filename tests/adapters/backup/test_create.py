@@ -11,11 +11,12 @@ import pytest
 
 from meshnode.backup.directory import DirectoryStorage
 from meshnode.backup.library import Library
-from meshnode.backup.manifest import SavedRepository
+from meshnode.backup.manifest import NotSaved, SavedRepository
 from meshnode.backup.rebuild import Rebuilder
 from meshnode.backup.storage import StorageFailed
 from meshnode.base.errors import Corrupt, PeerUnavailable, RepositoryNotFound, Unauthenticated
 from meshnode.git.process.command import GitCommands
+from meshnode.v1.backup_pb2 import RepositoryState
 from tests.adapters.backup.conftest import HOUR_MS
 from tests.adapters.backup.fake_cluster import FakeCluster, Repository
 
@@ -326,3 +327,49 @@ async def test_a_repository_that_is_listed_and_never_found_is_kept_and_told_of(c
     cluster.failures["a/one"] = [RepositoryNotFound("no such repository")] * 3
     assert [(one.name, one.kept_generation) for one in (await back_up()).not_saved] == [("a/one", 1)]
     assert list(await saved(storage)) == ["a/one"]
+
+
+def with_unreadable(cluster, repository, **left):
+    """Have the cluster list only so much of a repository."""
+
+    async def listing():
+        return [
+            RepositoryState(id=one.id, unreadable="damaged", **left) if one.id == repository.id else one
+            for one in await FakeCluster.list_repositories(cluster)
+        ]
+
+    cluster.list_repositories = listing
+
+
+@pytest.mark.parametrize("is_name_taken", [False, True])
+async def test_a_repository_whose_record_cannot_be_read_stays_in_the_backup(cluster, storage, back_up, is_name_taken):
+    lost = cluster.add("a/one")
+    await back_up()
+    before = (await saved(storage))["a/one"]
+    name = f"unreadable/{lost.id}" if is_name_taken else "a/one"
+    if is_name_taken:
+        cluster.rename("a/one", "a/other")
+        cluster.add("a/one")
+    with_unreadable(cluster, lost)
+    for _ in range(2):
+        assert (await back_up()).not_saved == (NotSaved(id=lost.id, name=name, reason="damaged", kept_generation=1),)
+        found = await saved(storage)
+        assert (found.keys(), found[name].parts) == ({"a/one", name}, before.parts)
+
+
+async def test_one_that_no_backup_has_is_told_by_its_id(cluster, storage, back_up):
+    lost = cluster.add("a/one")
+    with_unreadable(cluster, lost)
+    assert [(one.name, one.kept_generation) for one in (await back_up()).not_saved] == [(f"unreadable/{lost.id}", 0)]
+    assert not await saved(storage)
+
+
+async def test_a_configuration_that_cannot_be_read_stays_as_it_was_and_commits_are_saved(cluster, storage, back_up):
+    one = cluster.add("a/one")
+    one.config = {"receive.denyDeletes": "true"}
+    await back_up()
+    cluster.commit("a/one")
+    with_unreadable(cluster, one, name="a/one", generation=2, refs_digest=one.listed().refs_digest)
+    for _ in range(2):
+        assert [(one.name, one.kept_generation) for one in (await back_up()).not_saved] == [("a/one", 2)]
+        assert (await saved(storage))["a/one"].config == {"receive.denyDeletes": "true"}
