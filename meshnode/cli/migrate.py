@@ -162,7 +162,7 @@ def undo(target: Target, *, names: tuple[str, ...]) -> None:
     )
     with progress("bringing back"):
         found = look_until(lambda: _ask_status(target, names), _is_settled, poll_s=POLL_S)
-    if still := [one for one in found.repositories if one.state != "undone"]:
+    if still := [one for one in _of_all_pages(target, names, found) if one.state != "undone"]:
         raise CommandError(
             "not all came back",
             first=still[0].name,
@@ -191,13 +191,19 @@ def _is_settled(found: pb.GetMigrationStatusResponse) -> bool:
     return not any(found.counts.get(state) for state in ("undoing", *waiting))
 
 
+def _of_all_pages(
+    target: Target, names: Sequence[str], page: pb.GetMigrationStatusResponse
+) -> list[pb.MigratedRepository]:
+    repositories = list(page.repositories)
+    while page.next_page_token:
+        page = _ask_status(target, names, page_token=page.next_page_token)
+        repositories += page.repositories
+    return repositories
+
+
 def _report(target: Target, names: Sequence[str], *, is_json: bool) -> None:
     found = _ask_status(target, names)
-    repositories, token = list(found.repositories), found.next_page_token
-    while token:
-        page = _ask_status(target, names, page_token=token)
-        repositories += page.repositories
-        token = page.next_page_token
+    repositories = _of_all_pages(target, names, found)
     if is_json:
         told = [_describe_move(one) for one in repositories]
         print_json({"paused": found.paused, "counts": dict(found.counts), "repositories": told})

@@ -1165,7 +1165,8 @@ class MigrationService:
     ) -> migration_pb2.StartMigrationResponse:
         """Have repositories moved: those that are named, or all.
 
-        What has moved is left alone; what is there already is not sent again.
+        What has moved is left alone; what is there already is not sent again. It ends a pause, and its pace holds for
+        all that are under way.
         """
         return await self._caller.unary(
             _MIGRATION_START_MIGRATION, request, migration_pb2.StartMigrationResponse, timeout_ms=timeout_ms
@@ -1185,7 +1186,10 @@ class MigrationService:
     async def undo_migration(
         self, request: migration_pb2.UndoMigrationRequest, *, timeout_ms: int = CALL_MS
     ) -> migration_pb2.UndoMigrationResponse:
-        """Serve repositories from their old place again, with everything that was pushed since."""
+        """Serve repositories from their old place again, with everything that was pushed since.
+
+        Those that have come back are passed over.
+        """
         return await self._caller.unary(
             _MIGRATION_UNDO_MIGRATION, request, migration_pb2.UndoMigrationResponse, timeout_ms=timeout_ms
         )

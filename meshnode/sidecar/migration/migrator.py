@@ -172,6 +172,8 @@ class Migrator:
         moves = []
         for name in names:
             move = self.table.moves.get(name)
+            if move is not None and move.state is State.UNDONE:  # asked for again, with others that failed
+                continue
             if move is None or move.state not in IN_CLUSTER:
                 raise InvalidRequest("the repository has not moved", name=name)
             moves.append(replace(move, state=State.UNDOING))
