@@ -37,6 +37,8 @@ from meshnode.cli.target import pinned_endpoints
 from meshnode.cli.utf8_paths import use_utf8_paths
 from meshnode.config import Config, load_config
 from meshnode.config.checks import advertised_http_url, is_loopback
+from meshnode.presence import is_there
+from meshnode.sidecar.data_lock import lock_data
 
 if TYPE_CHECKING:
     from meshnode.sidecar.cluster import ClusterAccess
@@ -120,7 +122,7 @@ def prepare(layout: Layout, http: str | None, grpc: str | None) -> Config:
     """Make what the data directory lacks, and say in `cluster.json` where the sidecar listens now; its settings.
 
     Raises:
-        CommandError: the directory is a cluster's. ConfigError: the settings cannot be used.
+        CommandError: the directory is a cluster's. InvalidRequest: another sidecar has it. ConfigError: the settings cannot be used.
     """
     with layout.lock():
         existing = read_cluster_file(layout)
@@ -131,16 +133,31 @@ def prepare(layout: Layout, http: str | None, grpc: str | None) -> Config:
                 advice="name another one with --data",
                 exit_code=ExitCode.REFUSED,
             )
-        listen = None if existing is None else load_config(layout.config_file(SIDECAR), os.environ).listen
-        grpc = grpc or (listen.grpc if listen else GRPC_DEFAULT)
-        http = http or (listen.http if listen else HTTP_DEFAULT)
+        if existing is not None:
+            known = load_config(layout.config_file(SIDECAR), os.environ)
+            if is_there(known.node.data):
+                lock_data(known.node.data)  # before anything is written: commands must still find one that runs
+            grpc, http = grpc or known.listen.grpc, http or known.listen.http
+        grpc, http = grpc or GRPC_DEFAULT, http or HTTP_DEFAULT
         blueprint = _blueprint(layout, http, grpc)
         if existing is not None:
             existing = _moved(layout, existing, blueprint.nodes[0])
         cluster = make_cluster_files(layout, blueprint, existing)
         fill_catalog(layout, cluster, command="sidecar")
-    config = load_config(layout.config_file(SIDECAR), os.environ)
-    return replace(config, listen=replace(config.listen, http=http, grpc=grpc))
+    return _listening_at(layout.config_file(SIDECAR), http, grpc)
+
+
+def _listening_at(file: Path, http: str, grpc: str) -> Config:
+    """The settings with these addresses. What the file opens to loopback stays closed to others. Raises ConfigError."""
+    listen = load_config(file, os.environ).listen
+    changed = {"MESHNODE_LISTEN__HTTP": http, "MESHNODE_LISTEN__GRPC": grpc}
+    if listen.http_url == f"http://{listen.http}":
+        changed["MESHNODE_LISTEN__HTTP_URL"] = f"http://{http}"
+    if not is_loopback(http):
+        changed["MESHNODE_AUTH__ANONYMOUS_HTTP"] = "none"
+    if is_loopback(listen.grpc) and not is_loopback(grpc):
+        changed["MESHNODE_AUTH__IS_OPEN_INTROSPECTION"] = "false"
+    return load_config(file, {**os.environ, **changed})
 
 
 def _access(layout: Layout) -> ClusterAccess:
@@ -169,7 +186,7 @@ def _blueprint(layout: Layout, http: str, grpc: str) -> ClusterBlueprint:
     is_local = is_loopback(http)
     node = NodeBlueprint(
         node=SIDECAR,
-        listen_grpc=grpc,
+        listen_grpc=grpc if is_loopback(grpc) else GRPC_DEFAULT,  # a new file has no [tls] yet
         listen_http=http,
         grpc=grpc,
         http=f"http://{http}",

@@ -10,7 +10,6 @@ Who may call is decided as in a cluster: by keys and tokens that this sidecar kn
 
 from __future__ import annotations
 
-import fcntl
 import os
 from collections.abc import Sequence
 from typing import Final
@@ -20,7 +19,6 @@ from meshnode.app.health import follow_certificates, open_https, open_tls
 from meshnode.auth.identity import Identity
 from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.responses import ResponseSigner
-from meshnode.base.errors import InvalidRequest
 from meshnode.config import Config
 from meshnode.core.applications import Application
 from meshnode.core.nodes import Node
@@ -41,6 +39,7 @@ from meshnode.git.read.diff_processes import DiffProcesses
 from meshnode.git.read.range_diff import DEADLINE_MS, NICENESS
 from meshnode.ports import Catalog
 from meshnode.sidecar.cluster import Cluster, ClusterAccess
+from meshnode.sidecar.data_lock import LOCK, lock_data
 from meshnode.sidecar.foreign.foreign_transport import ForeignTransport
 from meshnode.sidecar.foreign.places import Places
 from meshnode.sidecar.foreign.repositories import ForeignRepositories
@@ -59,8 +58,6 @@ from meshnode.telemetry.metrics import Metrics
 
 _LOG: Final = logger("meshnode.sidecar")
 
-LOCK: Final = "lock"
-"""Held by the process that has the data directory; each of its git processes has it open."""
 AGENT: Final = f"meshnode/{__version__}"
 
 
@@ -181,12 +178,7 @@ class SidecarParts:
 
     def _take_directory(self) -> None:
         """Lock the data directory, and end what git processes of a sidecar that was killed would still change."""
-        self._lock = os.open(self.config.node.data / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            fcntl.lockf(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except (BlockingIOError, PermissionError) as error:
-            os.close(self._lock)
-            raise InvalidRequest("another sidecar uses this data directory", data=str(self.config.node.data)) from error
+        self._lock = lock_data(self.config.node.data)
         end_orphans(self._lock)
         self.commands.hand_down(self._lock)
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 import threading
+from dataclasses import replace
 
-from tests.e2e.cluster import git, list_refs
+import pytest
+
+from tests.e2e.cluster import READY_S, find_base_port, git, list_refs
 from tests.e2e.history import SMALL, make_repository
 from tests.e2e.sidecar import running_sidecar
 from tests.e2e.waiting import wait_until
@@ -60,3 +63,26 @@ def test_a_migration_that_is_killed_goes_on_and_loses_no_push(cluster, tmp_path,
         refs = list_refs(cluster.url(2, name))
         assert name not in pushed or refs.pop("refs/heads/pushed") in pushed[name]
         assert refs == before
+
+
+def test_an_operator_pauses_stops_resumes_and_undoes(cluster, tmp_path, work):
+    name, root = "moves/back", tmp_path / "repos"
+    old = root / f"{name}.git"
+    git("init", "--quiet", "--bare", str(old))
+    git("commit", "--quiet", "--allow-empty", "-m", "before", cwd=work)
+    with running_sidecar(root, tmp_path / "data", cluster.data) as sidecar:
+        git("push", "--quiet", sidecar.url(name), "HEAD:main", cwd=work)
+        with pytest.raises(RuntimeError, match="another"):
+            replace(sidecar, port=find_base_port(1)).start()
+        sidecar.migrate("pause")
+        sidecar.process.terminate()
+        assert sidecar.process.wait(READY_S) == 0
+        sidecar.start()
+        assert sidecar.migrate("status").endswith("paused; nothing was started\n")
+        sidecar.migrate("resume")
+        assert sidecar.migrate("start", name, "--wait").endswith("\n1 moved\n")
+        git("commit", "--quiet", "--allow-empty", "-m", "after", cwd=work)
+        git("push", "--quiet", sidecar.url(name), "HEAD:main", cwd=work)
+        assert list_refs(str(old))["refs/heads/main"] != list_refs(cluster.url(1, name))["refs/heads/main"]
+        sidecar.migrate("undo", name)
+        assert list_refs(str(old))["refs/heads/main"] == git("rev-parse", "HEAD", cwd=work).stdout.strip()
