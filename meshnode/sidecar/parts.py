@@ -152,7 +152,7 @@ class SidecarParts:
         os.close(self._lock)
 
     def _make_migrator(self, cluster: Cluster, places: Places, gate: WriteGate) -> Migrator:
-        copier = Copier(cluster, self.contents, self.objects, self.rate.wait)
+        copier = Copier(cluster, self.contents, self.objects, self.rate)
         switch = Switch(
             table=self.table,
             gate=gate,

@@ -8,7 +8,7 @@ Both may be repeated, and a second run brings only what is new.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing
 from typing import Final
 
@@ -23,6 +23,7 @@ from meshnode.ports import Objects, TransportRequest
 from meshnode.sidecar.cluster import Cluster
 from meshnode.sidecar.foreign.view import View
 from meshnode.sidecar.migration.convoy import Convoy
+from meshnode.sidecar.migration.pace import RateLimit
 from meshnode.sidecar.migration.survey import Content
 from meshnode.sidecar.migration.table import Move
 from meshnode.sidecar.migration.tiny_pack import pack_if_tiny
@@ -39,18 +40,15 @@ _MESSAGE_BYTES: Final = 512 << 10
 _TINY_REFERENCES_MAX: Final = 100
 """With no more, and names as long as paths may be, a tiny repository's bundle fits into one message."""
 
-Pace = Callable[[int], Awaitable[None]]
-"""Waits until so many more bytes may go."""
-
 
 class Copier:
     """Copies to one cluster."""
 
-    def __init__(self, cluster: Cluster, contents: GitContents, objects: Objects, pace: Pace) -> None:
+    def __init__(self, cluster: Cluster, contents: GitContents, objects: Objects, rate: RateLimit) -> None:
         self._cluster = cluster
         self._contents = contents
         self._objects = objects
-        self._pace = pace
+        self._rate = rate
         self._convoy = Convoy()
 
     async def create(
@@ -80,8 +78,10 @@ class Copier:
         )
         return (await api.create(request)).repository
 
-    async def bring(self, name: RepositoryName, view: View, content: Content) -> int:
+    async def bring(self, name: RepositoryName, view: View, content: Content, *, is_urgent: bool = False) -> int:
         """Give the cluster's copy the references that it lacks or has otherwise; how many.
+
+        `is_urgent`: pushes wait for this, so it does not wait for the rate.
 
         Raises:
             RefConflict: the cluster refused some (field `refused`). MeshError: as for a push.
@@ -95,7 +95,8 @@ class Copier:
         wanted = {ref: RefValue(oid) for ref, oid in content.objects.items()}
         edits = edits_between(current, wanted)
         for start in range(0, len(edits), EDITS_MAX):
-            await self._push(name, view, edits[start : start + EDITS_MAX], current)
+            some = edits[start : start + EDITS_MAX]
+            await self._push(name, self._push_body(view, some, current, is_urgent=is_urgent))
         if branch is not None and is_deleted:
             await self._set_default(name, branch)
         return len(edits)
@@ -131,7 +132,7 @@ class Copier:
         if pack is None:
             return self._bundle(header, view, content)
         data = bundle_header(sorted(objects.items()), (), view.object_format) + pack
-        await self._pace(len(data))
+        await self._rate.wait(len(data))
         await self._convoy.wait()
         return [
             repository_pb2.CreateFromBundleRequest(header=header),
@@ -148,7 +149,7 @@ class Copier:
         ) as chunks:
             waiting = bytearray()  # a message costs both ends about the same, however short it is
             async for chunk in chunks:
-                await self._pace(len(chunk))
+                await self._rate.wait(len(chunk))
                 waiting += chunk
                 while len(waiting) >= _MESSAGE_BYTES:
                     yield repository_pb2.CreateFromBundleRequest(data=bytes(waiting[:CHUNK_BYTES_MAX]))
@@ -156,11 +157,9 @@ class Copier:
             if waiting:
                 yield repository_pb2.CreateFromBundleRequest(data=bytes(waiting))
 
-    async def _push(
-        self, name: RepositoryName, view: View, edits: tuple[RefEdit, ...], there: Mapping[RefName, RefValue]
-    ) -> None:
+    async def _push(self, name: RepositoryName, body: AsyncIterator[bytes]) -> None:
         request = TransportRequest(name=name, actor="")
-        reply = await self._cluster.receive_pack(request, self._push_body(view, edits, there))
+        reply = await self._cluster.receive_pack(request, body)
         report = PacketReader(reply.body, bytes_max=REPORT_BYTES_MAX)
         refused: list[str] = []
         while (packet := await report.read()) is not None and packet is not Marker.FLUSH:
@@ -175,7 +174,7 @@ class Copier:
             raise RefConflict("the cluster refused references", refused="; ".join(refused)[:300])
 
     async def _push_body(
-        self, view: View, edits: tuple[RefEdit, ...], there: Mapping[RefName, RefValue]
+        self, view: View, edits: tuple[RefEdit, ...], there: Mapping[RefName, RefValue], *, is_urgent: bool
     ) -> AsyncGenerator[bytes, None]:
         nothing = zero_oid(view.object_format)
         capabilities = f"\0report-status object-format={view.object_format}"
@@ -196,5 +195,8 @@ class Copier:
         ) as chunks:
             await anext(chunks)  # the bundle's own header
             async for chunk in chunks:
-                await self._pace(len(chunk))
+                if is_urgent:
+                    self._rate.count(len(chunk))
+                else:
+                    await self._rate.wait(len(chunk))
                 yield chunk

@@ -19,11 +19,15 @@ class RateLimit:
 
     async def wait(self, size_bytes: int) -> None:
         """Return when so many more bytes may go."""
+        if (ahead_ms := self.count(size_bytes)) > 1:
+            await self._clock.sleep(int(ahead_ms))
+
+    def count(self, size_bytes: int) -> float:
+        """Count bytes, which those that come later wait for; the milliseconds by which all are ahead of the rate."""
         self.sent_bytes += size_bytes
         rate = self._bytes_per_s()
         if not rate:
-            return
+            return 0
         now_ms = self._clock.monotonic_ms()
         self._free_at_ms = max(self._free_at_ms, now_ms) + size_bytes * 1_000 / rate
-        if self._free_at_ms > now_ms + 1:
-            await self._clock.sleep(int(self._free_at_ms - now_ms))
+        return self._free_at_ms - now_ms

@@ -94,7 +94,7 @@ class Switch:
                     wanted = {**wanted, HEAD: (await self._copier.references(move.name))[HEAD]}
                 digest = digest_of(wanted)
                 if digest != copied and await self._copier.digest(move.name) != digest:
-                    await self._copier.bring(move.name, view, content)
+                    await self._copier.bring(move.name, view, content, is_urgent=True)
                     if await self._copier.digest(move.name) != digest:
                         raise RefConflict("the copy's references differ", refs=await self._difference(move, wanted))
                 moved = replace(
@@ -156,7 +156,10 @@ class Switch:
         infos = await self._objects.look_up(view.key, tips)
         if None not in infos:
             return  # they came from here, with all that they lead to
-        known = [info.oid for info in infos if info is not None][:KNOWN_MAX]
+        # What was pushed since stands on the values that its references still have here.
+        here = content_of(await read_references(self._commands, view)).objects
+        outdated = [oid for name, oid in here.items() if there.get(name) != oid]
+        known = list(dict.fromkeys([*outdated, *(info.oid for info in infos if info is not None)]))[:KNOWN_MAX]
         pack = self._pack(repository_pb2.GetBundleRequest(name=move.name, known_oids=known))
         process = await self._commands.open(
             ["index-pack", "--stdin", "--fix-thin"],  # what an object may be was for the cluster to say when it took it
