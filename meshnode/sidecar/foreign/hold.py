@@ -23,7 +23,7 @@ from typing import Final
 
 from meshnode.base.errors import Overloaded
 from meshnode.base.ids import HEAD, RefName, RefValue, symbolic_target
-from meshnode.git.disk.files import sync_directory, write_durable
+from meshnode.git.disk.files import sync_directory, write_file
 from meshnode.sidecar.foreign.refs import EITHER_FORMAT, read_files
 
 OURS: Final = "meshnode:moved-to-a-cluster"
@@ -36,6 +36,7 @@ _PAUSE_S: Final = 0.005
 _PASSES_MAX: Final = 20
 _LOCAL: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "jfs", "tmpfs", "overlay"})
 _WRITE: Final = stat.S_IWUSR | stat.S_IWGRP | stat.S_IWOTH
+_READ_WRITE: Final = _WRITE | stat.S_IRUSR | stat.S_IRGRP | stat.S_IROTH
 
 
 def folder_modes(git_dir: Path) -> dict[str, int]:
@@ -73,9 +74,13 @@ def take_hold(git_dir: Path, object_format: str, *, wait_s: float = WAIT_S) -> N
 
 
 def give_back(git_dir: Path, modes: Mapping[str, int]) -> None:
-    """Let others write again; `modes` as of `folder_modes`, without one its owner may write. Idempotent."""
+    """Let others write again; `modes` as of `folder_modes`. Idempotent.
+
+    A folder that was made for a lock gets the mode of the one above it, as git would give it. Without any its owner may write.
+    """
     for folder in _folders(git_dir / "refs"):
-        known = modes.get(str(folder.relative_to(git_dir)))
+        place = folder.relative_to(git_dir)
+        known = next((modes[str(one)] for one in (place, *place.parents) if str(one) in modes), None)
         mode = stat.S_IMODE(folder.stat().st_mode) | stat.S_IWUSR if known is None else known
         _set_mode(folder, mode)
         for entry in list(os.scandir(folder)):
@@ -106,7 +111,7 @@ def write_held(git_dir: Path, refs: Mapping[RefName, RefValue], changed: Collect
     """
     direct = sorted((name, value) for name, value in refs.items() if symbolic_target(value) is None and name != HEAD)
     lines = [f"{value} {name}\n" for name, value in direct]
-    write_durable(git_dir / "packed-refs", os.fsencode("".join(["# pack-refs with: sorted \n", *lines])))
+    _replace(git_dir / "packed-refs", os.fsencode("".join(["# pack-refs with: sorted \n", *lines])))
     for folder in _folders(git_dir / "refs"):
         _set_mode(folder, stat.S_IMODE(folder.stat().st_mode) | stat.S_IWUSR)
     for name in changed:
@@ -117,7 +122,7 @@ def write_held(git_dir: Path, refs: Mapping[RefName, RefValue], changed: Collect
         sync_directory(folder)
     if HEAD in changed and HEAD in refs:
         target = symbolic_target(refs[HEAD])
-        write_durable(git_dir / HEAD, f"{refs[HEAD]}\n".encode() if target is None else f"ref: {target}\n".encode())
+        _replace(git_dir / HEAD, f"{refs[HEAD]}\n".encode() if target is None else f"ref: {target}\n".encode())
 
 
 def is_on_this_machine(path: Path) -> bool:
@@ -135,6 +140,14 @@ def find_late(git_dir: Path) -> list[str]:
     """References that came after a repository was held: they have no lock of ours."""
     names = read_files(git_dir, EITHER_FORMAT).refs
     return sorted(name for name in names if not _is_ours(git_dir / f"{name}.lock"))
+
+
+def _replace(path: Path, data: bytes) -> None:
+    """Write a file at the top of a repository durably, for all who may use its objects: a group may share it."""
+    mode = (path.parent / "objects").stat().st_mode & _READ_WRITE
+    write_file(path, data, mode=mode)
+    _set_mode(path, mode)
+    sync_directory(path.parent)
 
 
 def _lock(path: Path, deadline: float) -> None:
@@ -177,8 +190,8 @@ def _folders(refs: Path) -> Iterator[Path]:
             yield from _folders(refs / entry.name)
 
 
-def _set_mode(folder: Path, mode: int) -> None:
+def _set_mode(path: Path, mode: int) -> None:
     try:
-        folder.chmod(mode)
+        path.chmod(mode)
     except PermissionError:
         return  # another owner's: the locks hold all the same

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 from pathlib import Path
 from unittest.mock import patch
 
@@ -47,7 +48,7 @@ def test_git_changes_nothing_that_is_held_and_everything_afterwards(tmp_path):
     give_back(bare, modes)
     give_back(bare, modes)
     assert not is_held(bare)
-    assert folder_modes(bare) == {**modes, "refs/heads/packed": folder_modes(bare)["refs/heads/packed"]}
+    assert folder_modes(bare) == {**modes, "refs/heads/packed": modes["refs/heads"]}
     git("branch", "-D", "packed/deep", cwd=bare)
     commit(bare, "main", "goes on")
 
@@ -123,3 +124,19 @@ def test_a_lock_that_cannot_be_read_is_not_left_behind_in_silence(tmp_path):
     assert is_held(bare)
     give_back(bare, {})
     assert not list(bare.rglob("*.lock"))
+
+
+def test_a_group_that_shares_a_repository_may_do_afterwards_what_it_could_before(tmp_path):
+    bare = make_bare(tmp_path / "a.git", args=("--shared=0660",))
+    git("branch", "packed/very/deep", cwd=bare)
+    git("pack-refs", "--all", cwd=bare)
+    refs, modes = read_files(bare, "sha1").refs, folder_modes(bare)
+    before = os.umask(0o077)
+    try:
+        take_hold(bare, "sha1")
+        write_held(bare, refs, {HEAD})
+        give_back(bare, modes)
+    finally:
+        os.umask(before)
+    assert folder_modes(bare) == dict.fromkeys([*modes, "refs/heads/packed", "refs/heads/packed/very"], 0o2770)
+    assert {(bare / name).stat().st_mode & 0o777 for name in ("packed-refs", HEAD)} == {0o660}
