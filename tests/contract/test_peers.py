@@ -319,7 +319,7 @@ async def test_history_with_a_gap_counts_as_no_answer() -> None:
 async def test_history_without_end_counts_as_no_answer() -> None:
     small = some_round(1)
     endless = [replace(small, base_generation=Generation(30 + number)) for number in range(ROUNDS_MAX + 1)]
-    site = Site(own=N2, replication=FakeReplication(node=N2, rounds=endless), stream_ms_max=60_000)
+    site = Site(own=N2, replication=FakeReplication(node=N2, rounds=endless, page=len(endless)), stream_ms_max=60_000)
     async with site.serving():
         membership = FakeMembership({N2: node_entry(N2, f"127.0.0.1:{site.port}")})
         peers = GrpcPeers(N1, membership, _dial(site))

@@ -450,6 +450,7 @@ class FakeReplication:
     vote: Vote = field(default_factory=lambda: Vote(kind=VoteKind.GRANTED, generation=Generation(41), reason="fine"))
     description: ReplicaDescription | None = field(default_factory=some_description)
     rounds: list[Round] = field(default_factory=list)
+    page: int = HISTORY_PAGE
     serves_users: bool = False
     first_rounds: list[Round] = field(default_factory=list)
     refs: RefsSnapshot = field(default_factory=some_snapshot)
@@ -521,7 +522,7 @@ class FakeReplication:
 
     async def history(self, key: ReplicaKey, after: Generation) -> list[Round]:
         await self._pass("history", key, after)
-        return [round_ for round_ in self.rounds if round_.base_generation >= after][:HISTORY_PAGE]
+        return [round_ for round_ in self.rounds if round_.base_generation >= after][: self.page]
 
     async def missed(self, key: ReplicaKey, after: Generation) -> MissedRounds:
         rounds = await self.history(key, after)
