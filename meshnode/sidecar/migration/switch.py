@@ -158,7 +158,7 @@ class Switch:
             return  # they came from here, with all that they lead to
         # What was pushed since stands on the values that its references still have here.
         here = content_of(await read_references(self._commands, view)).objects
-        outdated = [oid for name, oid in here.items() if there.get(name) != oid]
+        outdated = [oid for name, oid in here.items() if there.get(name) != RefValue(oid)]
         known = list(dict.fromkeys([*outdated, *(info.oid for info in infos if info is not None)]))[:KNOWN_MAX]
         pack = self._pack(repository_pb2.GetBundleRequest(name=move.name, known_oids=known))
         process = await self._commands.open(
