@@ -12,6 +12,7 @@ import pytest
 from tests.e2e.cluster import Cluster, git, list_refs, running_cluster
 from tests.e2e.history import SMALL, make_repository
 from tests.e2e.raw import send
+from tests.e2e.test_backup_of_damage import add_picture
 from tests.e2e.waiting import wait_until
 
 PAGE = Path(__file__).parents[2] / "docs" / "BACKUP.md"
@@ -112,7 +113,7 @@ def test_a_cluster_comes_back_from_its_backup(own: Cluster, work: Path, tmp_path
 def test_what_is_not_saved_or_not_restored_is_named_and_the_exit_code_is_one(tmp_path: Path, work: Path) -> None:
     target = tmp_path / "backups"
     with running_cluster(tmp_path / "mesh", nodes=1) as alone:
-        git("push", "--quiet", alone.url(1, "a/rotten"), "main", cwd=work)
+        add_picture(alone, "a/rotten", work, 1_200_000)  # a small pack lies in the log at first
         (pack,) = alone.node_path(1).rglob("*.pack")
         pack.chmod(0o600)
         with pack.open("r+b") as file:
