@@ -29,6 +29,7 @@ from meshnode.auth.answers import (
     is_cancelled_from_outside,
     trailing_of,
 )
+from meshnode.auth.host_names import can_connect, has_failed, has_host_name
 from meshnode.auth.proxies import proxy_variable
 from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.stream import SignedStream
@@ -142,6 +143,8 @@ class SignedChannel:
             self._bulk = self._dial(self._options)
         self._warmed_ms = clock.monotonic_ms()
         self._warming: asyncio.Task[None] | None = None
+        self._has_host_name = has_host_name(target)
+        self._searching: asyncio.Task[None] | None = None
         self.target = target
 
     async def unary(
@@ -194,6 +197,7 @@ class SignedChannel:
         try:
             answer = await call
         except grpc.aio.AioRpcError as error:
+            self._keep_searching()
             raise fail_call(self._trust, signed, error, request=sent, response=MessageTrace()) from error
         except asyncio.CancelledError:
             if is_cancelled_from_outside():
@@ -235,26 +239,41 @@ class SignedChannel:
 
         It does not stand in for a first one that has failed: while it is idle, it seems ready though the machine is gone.
         """
+        self._keep_searching()
         if self._bulk is self._channel:
             return self._channel
         is_ready = self._bulk.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY
         if is_ready and (now_ms := self._clock.monotonic_ms()) - self._warmed_ms >= BULK_WARM_MS:
             self._warmed_ms = now_ms
             self._warming = asyncio.create_task(self._warm(), name="bulk-health")
-        return self._bulk if is_bulk and is_ready and not _has_failed(self._channel) else self._channel
+        return self._bulk if is_bulk and is_ready and not has_failed(self._channel) else self._channel
 
     async def _warm(self) -> None:
         with suppress(CallFailed):
             await self._ask(HEALTH, b"", BULK_WARM_MS // 2, (), is_read=False, channel=self._bulk)
 
+    def _keep_searching(self) -> None:
+        if self._has_host_name and self._has_a_failed_one() and (self._searching is None or self._searching.done()):
+            self._searching = asyncio.create_task(self._search(), name="host-name")
+
+    async def _search(self) -> None:
+        """Dial anew when the node answers under its name (`host_names.py`). Until then calls fail at once, as for any other."""
+        while self._has_a_failed_one():
+            if await can_connect(self._dial(self._options)):
+                await self.redial()
+            await asyncio.sleep(BACKOFF_MS_MAX / 1_000)
+
+    def _has_a_failed_one(self) -> bool:
+        return has_failed(self._channel) or has_failed(self._bulk)
+
     @property
     def is_broken(self) -> bool:
         """Whether there is no connection, and the last attempt to make one failed: calls fail until the next one."""
-        return _has_failed(self._channel)
+        return has_failed(self._channel)
 
     async def redial(self) -> None:
         """Replace each connection whose last attempt failed: gRPC would pause before the next. What runs on the other goes on."""
-        fresh = {one: self._dial(self._options) for one in {self._channel, self._bulk} if _has_failed(one)}
+        fresh = {one: self._dial(self._options) for one in {self._channel, self._bulk} if has_failed(one)}
         self._channel, self._bulk = fresh.get(self._channel, self._channel), fresh.get(self._bulk, self._bulk)
         for failed in fresh:
             await failed.close()
@@ -263,6 +282,9 @@ class SignedChannel:
         """Break off what is running and close the connection. Idempotent."""
         await self._channel.close()
         await self._bulk.close()
+        if self._searching is not None:
+            self._searching.cancel()
+            await asyncio.wait({self._searching})
         if self._warming is not None:
             await asyncio.wait({self._warming})  # its call has ended with the connection
 
@@ -273,10 +295,6 @@ def dial(target: str, credentials: grpc.ChannelCredentials | None, options: list
     if credentials is None:
         return grpc.aio.insecure_channel(target, options=options)
     return grpc.aio.secure_channel(target, credentials, options=options)
-
-
-def _has_failed(channel: grpc.aio.Channel) -> bool:
-    return channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE
 
 
 def check_timeout(timeout_ms: int) -> None:

@@ -7,7 +7,7 @@
 A channel of its own for each member (instead of one that balances over all) because only then is it known
 before sending that a connection stands, TLS checks each member's own name, and a member that hangs with its
 connection open (stopped, cut off) can be left aside. A member that is not connected is dialled anew when this client's
-certificate was renewed: a channel shows the one that it was made with.
+certificate was renewed: a channel shows the one that it was made with. One with a host name is every few seconds (`auth/host_names.py`).
 
 Rule: a request is sent only over a connection that stands. One that changes something is never sent a second
 time unless the first one provably had no effect.
@@ -24,6 +24,7 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
+from meshnode.auth.host_names import has_failed, has_host_name
 from meshnode.base.errors import CatalogUnavailable, OutcomeUnknown, Unauthenticated
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.catalog.etcd_errors import NO_AUTHENTICATION, Verdict, judge, refusal
@@ -41,6 +42,8 @@ PAUSE_S: Final = (0.01, 0.02, 0.05, 0.1)
 CONNECT_POLL_S: Final = 0.01
 RENEWAL_S: Final = 1.0
 """Time between two looks for a renewed certificate while a member does not answer."""
+LOOKUP_S: Final = 3.0
+"""Age at which a channel that has failed is replaced, for its name to be looked up. By then its attempts had their longest time."""
 ATTEMPT_SHARE_MIN: Final = 0.5
 """A change is not sent with less than this part of its time left: it would only end in doubt."""
 SHORT_ATTEMPTS: Final = 2
@@ -88,6 +91,7 @@ class Member:
     channel: grpc.aio.Channel
     certificate: int
     """Version of the credentials that the channel was made with."""
+    dialled_s: float = 0.0
     suspect_until_s: float = 0.0
     took_s: float = 0.0
     """How long its last attempt took, answered or not."""
@@ -98,6 +102,10 @@ class Member:
         """The least is asked."""
         faded_s: float = self.took_s * 0.5 ** ((now_s - self.ended_s) / FADING_S)
         return max(0.0, self.suspect_until_s - now_s), max(QUICK_S, faded_s)
+
+    def needs_lookup(self, now_s: float) -> bool:
+        """Whether it may be at another address by now."""
+        return now_s - self.dialled_s >= LOOKUP_S and has_host_name(self.endpoint) and has_failed(self.channel)
 
     def is_connected(self) -> bool:
         """Whether a connection stands; starts making one where it does not."""
@@ -110,7 +118,9 @@ class EtcdMembers:
     def __init__(self, settings: EtcdSettings, shuffle: Callable[[list[Member]], None]) -> None:
         self._settings = settings
         version = settings.credentials.version
-        self._members = [Member(endpoint, _channel(endpoint, settings), version) for endpoint in settings.endpoints]
+        self._members = [
+            Member(endpoint, _channel(endpoint, settings), version, _now_s()) for endpoint in settings.endpoints
+        ]
         self._looked_s = 0.0
         # Nodes share one list of endpoints; each begins with another one.
         shuffle(self._members)
@@ -152,7 +162,7 @@ class EtcdMembers:
         while not self._is_closed:
             connected = [member for member in self._members if member.is_connected()]
             if len(connected) < len(self._members):
-                await self._dial_renewed([member for member in self._members if member not in connected])
+                await self._dial_anew([member for member in self._members if member not in connected])
             if connected:
                 now_s = _now_s()
                 return min(connected, key=lambda member: member.rank(now_s))
@@ -192,17 +202,17 @@ class EtcdMembers:
         self._is_closed = True
         await asyncio.gather(*(member.channel.close(None) for member in self._members))
 
-    async def _dial_renewed(self, away: Sequence[Member]) -> None:
-        """Dial those anew that do not answer, where this client has another certificate now."""
+    async def _dial_anew(self, away: Sequence[Member]) -> None:
+        """Dial those anew that do not answer, where this client has another certificate now, or their names may lead elsewhere."""
         if _now_s() - self._looked_s < RENEWAL_S:
             return
         self._looked_s = _now_s()
         credentials = self._settings.credentials
         credentials.renew()
         for member in away:
-            if member.certificate != credentials.version:
+            if member.certificate != credentials.version or member.needs_lookup(self._looked_s):
                 old, member.channel = member.channel, _channel(member.endpoint, self._settings)
-                member.certificate = credentials.version
+                member.certificate, member.dialled_s = credentials.version, self._looked_s
                 member.unary.clear()
                 await old.close(None)
 

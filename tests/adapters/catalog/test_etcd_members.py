@@ -126,7 +126,7 @@ async def dial_anew(catalog: EtcdCatalog) -> None:
     members = catalog._members
     members._settings.credentials.version += 1
     members._looked_s = 0.0
-    await members._dial_renewed(members._members)
+    await members._dial_anew(members._members)
 
 
 async def test_a_call_whose_member_is_dialled_anew_is_no_cancelled_task() -> None:
@@ -388,4 +388,19 @@ async def test_a_renewed_certificate_is_shown_to_members_that_had_refused_the_ol
             with pytest.raises(CatalogUnavailable):
                 await catalog.transact([], WRITE)
             authority.issue("client")
+            assert await catalog.transact([], WRITE) == 7
+
+
+async def test_a_member_is_found_under_its_name_at_another_address(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each channel here looks the name up once: gRPC may wait two minutes before it does so again."""
+    dial = etcd_members._channel
+    monkeypatch.setattr(etcd_members, "LOOKUP_S", 0)
+    monkeypatch.setattr(etcd_members, "RENEWAL_S", 0.2)
+    async with FakeEtcd({TXN: [DONE]}) as first, FakeEtcd({TXN: [DONE]}) as second:
+        leads_to = [first.endpoint, second.endpoint]
+        monkeypatch.setattr(etcd_members, "_channel", lambda _, settings: dial(leads_to[0], settings))
+        first.endpoint = "etcd1:2379"
+        await first.stop()
+        async with connected(first, deadline_ms=8_000) as catalog:
+            del leads_to[0]
             assert await catalog.transact([], WRITE) == 7

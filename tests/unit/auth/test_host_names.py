@@ -1,0 +1,85 @@
+"""A server that comes back under its name at another address is found, however long gRPC would wait to look it up."""
+
+import asyncio
+import socket
+
+import pytest
+
+from meshnode.auth import channel as channel_module
+from meshnode.auth.channel import HEALTH, CallFailed, SignedChannel
+from meshnode.auth.host_names import has_host_name
+from tests.unit.rpc.harness import Site
+from tests.unit.wire.samples import N2
+
+
+class Name:
+    """Channels to it look it up once, and never again. At first it leads to a port that refuses."""
+
+    def __init__(self, refusing):
+        self.port, self.dialled, self._dial = refusing.getsockname()[1], [], channel_module.dial
+
+    def dial(self, _target, credentials, options):
+        self.dialled.append(self._dial(f"127.0.0.1:{self.port}", credentials, options))
+        return self.dialled[-1]
+
+
+@pytest.fixture
+def name(monkeypatch):
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        made = Name(refusing)
+        monkeypatch.setattr(channel_module, "dial", made.dial)
+        monkeypatch.setattr(channel_module, "BACKOFF_MS_MAX", 100)
+        yield made
+
+
+async def failed_channel(site, target, **options):
+    channel = SignedChannel(
+        target,
+        audience=N2,
+        signer=site.signer("n1"),
+        registry=site.registry,
+        expected_issuer=f"node:{N2}",
+        credentials=None,
+        clock=site.clock,
+        connect_ms=60_000,
+        **options,
+    )
+    with pytest.raises(CallFailed):
+        await channel.unary(HEALTH, b"", timeout_ms=60_000)
+    return channel
+
+
+async def until(is_so):
+    async with asyncio.timeout(60):
+        while not is_so():  # noqa: ASYNC110 - a channel's state sets no event
+            await asyncio.sleep(0.005)
+
+
+@pytest.mark.parametrize("has_bulk_apart", [False, True])
+async def test_a_node_is_found_again_without_another_call_that_fails(name, has_bulk_apart):
+    site = Site(own=N2)
+    async with site.serving():
+        channel = await failed_channel(site, "node2:7777", has_bulk_apart=has_bulk_apart)
+        await until(lambda: len(name.dialled) > 3)
+        assert channel.is_broken, "calls go on failing at once"
+        name.port = site.port
+        await until(lambda: not channel.is_broken)
+        await channel.unary(HEALTH, b"", timeout_ms=60_000)
+        await channel.close()
+
+
+async def test_nothing_is_left_of_a_search_when_its_channel_is_closed(name):
+    before = asyncio.all_tasks()
+    channel = await failed_channel(Site(own=N2), "node2:7777")
+    await until(lambda: len(name.dialled) > 1)
+    await channel.close()
+    with pytest.raises(CallFailed):
+        await channel.unary(HEALTH, b"", timeout_ms=60_000)
+    assert {one.get_state().name for one in name.dialled} == {"SHUTDOWN"}
+    assert asyncio.all_tasks() == before
+
+
+@pytest.mark.parametrize(("target", "is_named"), [("node2:1", True), ("10.0.0.1:1", False), ("[::1]:1", False)])
+def test_an_address_is_not_searched_for(target, is_named):
+    assert has_host_name(target) is is_named
