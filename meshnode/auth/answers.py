@@ -7,7 +7,7 @@ without it is a failure. In a session (`auth/sessions.py`) a seal stands for the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from functools import partial
 from typing import Final
@@ -58,6 +58,8 @@ class Trust:
     clock: Clock
     has_sessions: bool = False
     """Whether reads ask for a session and go under it; for applications."""
+    on_unanswered: Callable[[grpc.StatusCode], None] = lambda _: None
+    """Told how each call ended that the peer has not answered."""
     session: Session | None = field(default=None, init=False)
     _offered_ms: int | None = field(default=None, init=False)
     _sharing: set[str] = field(default_factory=set, init=False)
@@ -162,6 +164,7 @@ class Trust:
         try:
             self.check(signed, grpc.StatusCode.OK, detail, trailing, request=request, response=response)
         except Unauthenticated as error:
+            self.on_unanswered(grpc.StatusCode.UNAUTHENTICATED)
             raise CallFailed(grpc.StatusCode.UNAUTHENTICATED, str(error), trailing, was_answered=False) from error
 
 
@@ -178,6 +181,7 @@ def fail_call(
         if signed.session is not None and error.code() is grpc.StatusCode.UNAUTHENTICATED and response.count == 0:
             trust.lose_session(signed)
             return SessionLost(error.code(), detail, trailing, was_answered=False)
+        trust.on_unanswered(error.code())
         return CallFailed(error.code(), detail, trailing, was_answered=False)
     return CallFailed(error.code(), detail, trailing, was_answered=True)
 

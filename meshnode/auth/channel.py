@@ -29,7 +29,7 @@ from meshnode.auth.answers import (
     is_cancelled_from_outside,
     trailing_of,
 )
-from meshnode.auth.host_names import can_connect, has_failed, has_host_name
+from meshnode.auth.host_names import NameSearch, has_failed
 from meshnode.auth.proxies import proxy_variable
 from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.stream import SignedStream
@@ -59,6 +59,7 @@ BULK_WARM_MS: Final = 60_000
 """How often their connection carries a health call while the other one is in use: a firewall forgets an idle one without a word."""
 
 HEALTH: Final = "/grpc.health.v1.Health/Check"
+HEALTH_MS: Final = 30_000
 
 BACKOFF_MS_MIN: Final = 100
 BACKOFF_MS_MAX: Final = 1_000
@@ -130,6 +131,13 @@ class SignedChannel:
         self._dial = partial(dial, target, credentials)
         self._options = channel_options(connect_ms)
         self._clock = clock
+        self._search = NameSearch(
+            target,
+            dial=partial(self._dial, self._options),
+            channels=lambda: {self._channel, self._bulk},
+            ask=self._ask_health_on,
+            replace=self._replace,
+        )
         self._trust = Trust(
             audience=audience,
             signer=signer,
@@ -137,14 +145,13 @@ class SignedChannel:
             expected_issuer=expected_issuer,
             clock=clock,
             has_sessions=has_sessions,
+            on_unanswered=self._search.note_unanswered,
         )
         self._channel = self._bulk = self._dial(self._options)
         if has_bulk_apart:
             self._bulk = self._dial(self._options)
         self._warmed_ms = clock.monotonic_ms()
         self._warming: asyncio.Task[None] | None = None
-        self._has_host_name = has_host_name(target)
-        self._searching: asyncio.Task[None] | None = None
         self.target = target
 
     async def unary(
@@ -197,7 +204,6 @@ class SignedChannel:
         try:
             answer = await call
         except grpc.aio.AioRpcError as error:
-            self._keep_searching()
             raise fail_call(self._trust, signed, error, request=sent, response=MessageTrace()) from error
         except asyncio.CancelledError:
             if is_cancelled_from_outside():
@@ -239,7 +245,7 @@ class SignedChannel:
 
         It does not stand in for a first one that has failed: while it is idle, it seems ready though the machine is gone.
         """
-        self._keep_searching()
+        self._search.look()
         if self._bulk is self._channel:
             return self._channel
         is_ready = self._bulk.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY
@@ -250,21 +256,10 @@ class SignedChannel:
 
     async def _warm(self) -> None:
         with suppress(CallFailed):
-            await self._ask(HEALTH, b"", BULK_WARM_MS // 2, (), is_read=False, channel=self._bulk)
+            await self._ask_health_on(self._bulk)
 
-    def _keep_searching(self) -> None:
-        if self._has_host_name and self._has_a_failed_one() and (self._searching is None or self._searching.done()):
-            self._searching = asyncio.create_task(self._search(), name="host-name")
-
-    async def _search(self) -> None:
-        """Dial anew when the node answers under its name (`host_names.py`). Until then calls fail at once, as for any other."""
-        while self._has_a_failed_one():
-            if await can_connect(self._dial(self._options)):
-                await self.redial()
-            await asyncio.sleep(BACKOFF_MS_MAX / 1_000)
-
-    def _has_a_failed_one(self) -> bool:
-        return has_failed(self._channel) or has_failed(self._bulk)
+    async def _ask_health_on(self, channel: grpc.aio.Channel) -> None:
+        await self._ask(HEALTH, b"", HEALTH_MS, (), is_read=False, channel=channel)
 
     @property
     def is_broken(self) -> bool:
@@ -273,18 +268,20 @@ class SignedChannel:
 
     async def redial(self) -> None:
         """Replace each connection whose last attempt failed: gRPC would pause before the next. What runs on the other goes on."""
-        fresh = {one: self._dial(self._options) for one in {self._channel, self._bulk} if has_failed(one)}
+        await self._replace(set(filter(has_failed, (self._channel, self._bulk))))
+
+    async def _replace(self, useless: set[grpc.aio.Channel]) -> None:
+        fresh = {one: self._dial(self._options) for one in useless & {self._channel, self._bulk}}
         self._channel, self._bulk = fresh.get(self._channel, self._channel), fresh.get(self._bulk, self._bulk)
         for failed in fresh:
             await failed.close()
 
     async def close(self) -> None:
         """Break off what is running and close the connection. Idempotent."""
+        self._search.stop()
         await self._channel.close()
         await self._bulk.close()
-        if self._searching is not None:
-            self._searching.cancel()
-            await asyncio.wait({self._searching})
+        await self._search.ended()
         if self._warming is not None:
             await asyncio.wait({self._warming})  # its call has ended with the connection
 

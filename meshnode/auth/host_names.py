@@ -1,20 +1,25 @@
-"""Finds out whether a server has come back under its host name, where a channel that has failed does not.
+"""Finds a server again under its host name, where gRPC does not. A new channel looks the name up at once.
 
-The name of a container leads nowhere while that is down, and to another address afterwards. For each lookup that fails gRPC waits
-longer before the next, up to two minutes, and no option shortens that. A new channel asks at once.
+    its container is down, the name leads nowhere    gRPC waits longer after each lookup, up to two minutes; no option shortens that
+    another node has got its address                 gRPC connects there, and looks nothing up while that connection stands
 
-Source: gRPC's src/core/resolver/polling_resolver.cc.
+Source: gRPC's src/core/resolver/polling_resolver.cc, and its policy pick_first.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from ipaddress import ip_address
 from typing import Final
 
 import grpc
-import grpc.aio
+from grpc.aio import Channel
 
+from meshnode.auth.answers import CallFailed
+
+PAUSE_S: Final = 1.0
+"""From one lookup to the next."""
 _LOOK_S: Final = 0.02
 _LOOKS_MAX: Final = 1_000
 """Longer than a resolver takes to give up."""
@@ -29,18 +34,89 @@ def has_host_name(target: str) -> bool:
     return False
 
 
-def has_failed(channel: grpc.aio.Channel) -> bool:
+def has_failed(channel: Channel) -> bool:
     """Whether it has no connection, and its last attempt to make one failed."""
     return channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE
 
 
-async def can_connect(fresh: grpc.aio.Channel) -> bool:
-    """Whether the first attempt of a new channel succeeds; it is closed afterwards."""
-    async with fresh:
-        for _ in range(_LOOKS_MAX):
-            if fresh.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY:
-                return True
-            if has_failed(fresh):
-                break
-            await asyncio.sleep(_LOOK_S)
+class NameSearch:
+    """For the channels to one node. It works beside the calls, which fail at once until the node is found."""
+
+    def __init__(
+        self,
+        target: str,
+        *,
+        dial: Callable[[], Channel],
+        channels: Callable[[], set[Channel]],
+        ask: Callable[[Channel], Awaitable[None]],
+        replace: Callable[[set[Channel]], Awaitable[None]],
+    ) -> None:
+        """`ask` makes a signed call, and raises CallFailed."""
+        self._dial = dial
+        self._channels = channels
+        self._ask = ask
+        self._replace = replace
+        self._is_wanted = has_host_name(target)
+        self._has_doubt = False
+        self._task: asyncio.Task[None] | None = None
+
+    def note_unanswered(self, code: grpc.StatusCode) -> None:
+        """A call has ended without the node's signature."""
+        self._has_doubt |= code is grpc.StatusCode.UNAUTHENTICATED
+        self.look()
+
+    def look(self) -> None:
+        """Begin where there is a reason to."""
+        if self._is_due() and (self._task is None or self._task.done()):
+            self._task = asyncio.create_task(self._run(), name="host-name")
+
+    def stop(self) -> None:
+        """Replace nothing from now on."""
+        self._is_wanted = False
+        if self._task is not None:
+            self._task.cancel()
+
+    async def ended(self) -> None:
+        """Return when nothing runs any more, after `stop`."""
+        if self._task is not None:
+            await asyncio.wait({self._task})
+
+    def _is_due(self) -> bool:
+        return self._is_wanted and (self._has_doubt or any(map(has_failed, self._channels())))
+
+    async def _run(self) -> None:
+        while self._is_due():
+            async with self._dial() as fresh:
+                useless = await self._find_useless(fresh)
+            await self._replace(useless)
+            await asyncio.sleep(PAUSE_S)
+
+    async def _find_useless(self, fresh: Channel) -> set[Channel]:
+        """The channels that do not lead to the node though a fresh one does. Calls may run on the others."""
+        if not await _can_connect(fresh):
+            self._has_doubt = False  # the next call that is refused brings it back
+            return set()
+        astray = set()
+        if self._has_doubt and await self._failure_on(fresh) is None:
+            astray = {one for one in self._channels() if await self._failure_on(one) is grpc.StatusCode.UNAUTHENTICATED}
+        self._has_doubt = False
+        return astray | set(filter(has_failed, self._channels()))
+
+    async def _failure_on(self, channel: Channel) -> grpc.StatusCode | None:
+        """None where the node itself answers, be it with a refusal."""
+        try:
+            await self._ask(channel)
+        except CallFailed as failed:
+            return None if failed.was_answered else failed.code
+        return None
+
+
+async def _can_connect(fresh: Channel) -> bool:
+    """Whether its first attempt succeeds."""
+    for _ in range(_LOOKS_MAX):
+        if fresh.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY:
+            return True
+        if has_failed(fresh):
+            break
+        await asyncio.sleep(_LOOK_S)
     return False

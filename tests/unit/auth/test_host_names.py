@@ -3,13 +3,15 @@
 import asyncio
 import socket
 
+import grpc
 import pytest
 
 from meshnode.auth import channel as channel_module
+from meshnode.auth import host_names
 from meshnode.auth.channel import HEALTH, CallFailed, SignedChannel
 from meshnode.auth.host_names import has_host_name
 from tests.unit.rpc.harness import Site
-from tests.unit.wire.samples import N2
+from tests.unit.wire.samples import N2, N3
 
 
 class Name:
@@ -29,13 +31,13 @@ def name(monkeypatch):
         refusing.bind(("127.0.0.1", 0))
         made = Name(refusing)
         monkeypatch.setattr(channel_module, "dial", made.dial)
-        monkeypatch.setattr(channel_module, "BACKOFF_MS_MAX", 100)
+        monkeypatch.setattr(host_names, "PAUSE_S", 0.05)
         yield made
 
 
-async def failed_channel(site, target, **options):
-    channel = SignedChannel(
-        target,
+def channel_to(site, **options):
+    return SignedChannel(
+        "node2:7777",
         audience=N2,
         signer=site.signer("n1"),
         registry=site.registry,
@@ -45,6 +47,10 @@ async def failed_channel(site, target, **options):
         connect_ms=60_000,
         **options,
     )
+
+
+async def failed_channel(site, **options):
+    channel = channel_to(site, **options)
     with pytest.raises(CallFailed):
         await channel.unary(HEALTH, b"", timeout_ms=60_000)
     return channel
@@ -60,7 +66,7 @@ async def until(is_so):
 async def test_a_node_is_found_again_without_another_call_that_fails(name, has_bulk_apart):
     site = Site(own=N2)
     async with site.serving():
-        channel = await failed_channel(site, "node2:7777", has_bulk_apart=has_bulk_apart)
+        channel = await failed_channel(site, has_bulk_apart=has_bulk_apart)
         await until(lambda: len(name.dialled) > 3)
         assert channel.is_broken, "calls go on failing at once"
         name.port = site.port
@@ -69,9 +75,42 @@ async def test_a_node_is_found_again_without_another_call_that_fails(name, has_b
         await channel.close()
 
 
+@pytest.mark.parametrize("is_stream", [False, True])
+async def test_a_connection_to_another_node_at_the_old_address_is_left(name, is_stream):
+    site, other = Site(own=N2), Site(own=N3)
+    async with site.serving(), other.serving():
+        name.port = other.port
+        channel = channel_to(site)
+        name.port = site.port
+
+        async def ask():
+            if not is_stream:
+                return await channel.unary(HEALTH, b"", timeout_ms=60_000)
+            async with channel.stream(HEALTH, b"", timeout_ms=60_000) as answers:
+                return [one async for one in answers]
+
+        with pytest.raises(CallFailed):
+            await ask()
+        await until(lambda: name.dialled[0].get_state().name == "SHUTDOWN")
+        await ask()
+        await channel.close()
+
+
+@pytest.mark.parametrize("leads_to_another", [False, True])
+async def test_a_doubt_ends_and_costs_no_connection_where_a_new_one_would_do_no_better(name, leads_to_another):
+    site = Site(own=N3 if leads_to_another else N2)
+    async with site.serving():
+        name.port = site.port
+        channel = channel_to(site)
+        channel._search.note_unanswered(grpc.StatusCode.UNAUTHENTICATED)
+        await until(channel._search._task.done)
+        assert [one.get_state().name == "SHUTDOWN" for one in name.dialled] == [False, True]
+        await channel.close()
+
+
 async def test_nothing_is_left_of_a_search_when_its_channel_is_closed(name):
     before = asyncio.all_tasks()
-    channel = await failed_channel(Site(own=N2), "node2:7777")
+    channel = await failed_channel(Site(own=N2))
     await until(lambda: len(name.dialled) > 1)
     await channel.close()
     with pytest.raises(CallFailed):
