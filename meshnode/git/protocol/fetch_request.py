@@ -85,7 +85,7 @@ async def read_request(opening: list[Packet], reader: PacketReader, version: int
     wants = [want for packet in opening for want in _wanted_by(packet)]
     whole, is_filtered = len(begun), False
     rest = reader.rest()
-    while len(begun) <= CLONE_BYTES_MAX and (chunk := await anext(rest, b"")):
+    while len(begun) <= CLONE_BYTES_MAX and (chunk := await anext(rest, None)) is not None:
         begun += chunk
         framing.feed(chunk)
         while (packet := await framing.next_in_turn()) is not None:
