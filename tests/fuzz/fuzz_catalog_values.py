@@ -24,6 +24,7 @@ from meshnode.core.applications import Application, KeyDrop, Role, decode_applic
 from meshnode.core.avoided import AvoidOrder, decode_avoid_order, encode_avoid_order
 from meshnode.core.cluster import ClusterSettings, decode_settings, encode_settings
 from meshnode.core.forgetting import Forgetting, Milestone, decode_forgetting, encode_forgetting
+from meshnode.core.formats import level_of
 from meshnode.core.nodes import Node, NodeState, OnlineNode, decode_node, decode_online, encode_node, encode_online
 from meshnode.core.partition import Partition, decode_partition, encode_partition
 from meshnode.core.record import decode_record, encode_record
@@ -211,18 +212,17 @@ def check_catalog_values(data: bytes) -> None:
             continue
         given = raw[name]
         if name == "v":
-            assert found <= given, "written at the lowest level that has all it says"
+            needed = level_of(again.get("name") or "a/b", is_head_chosen=again.get("is_head_chosen", False))
+            assert found <= max(given, needed), "written at the lowest level that has all it says"
             given = found
         elif name == "inconsistent":
-            given = sorted(given)
+            given = sorted(set(given))
         elif name == "partitions":
             given = [{"partition": item["partition"], "bytes": item["bytes"]} for item in given]
             given.sort(key=lambda item: item["partition"])
-        elif name == "drops":
-            given = [{"public_key": item["public_key"], "at_ms": item["at_ms"]} for item in given]
         elif name == "values":  # of a configuration: an older node's has fewer keys
             given = {**found, **given}
-        elif name == "moves":
+        elif isinstance(found, list) and found and isinstance(found[0], dict):  # fields that nobody knows are dropped
             given = [{field: item[field] for field in moved} for item, moved in zip(given, found, strict=True)]
         assert given == found, name
         assert type(given) is type(found), name

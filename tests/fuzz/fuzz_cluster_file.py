@@ -7,7 +7,7 @@ from dataclasses import asdict
 
 from hypothesis import strategies as st
 
-from meshnode.base.errors import InvalidRequest
+from meshnode.base.errors import InvalidRequest, NewerFormat
 from meshnode.base.ids import parse_node_id
 from meshnode.cli.layout import ClusterFile, ClusterNode, Layout, read_cluster_file, write_cluster_file
 from meshnode.cli.outcome import CommandError
@@ -39,7 +39,7 @@ def check_cluster_file(data: bytes) -> None:
     layout.cluster_file.write_bytes(data)
     try:
         cluster = read_cluster_file(layout)
-    except CommandError:
+    except (CommandError, NewerFormat):
         _read_as_client(layout)
         return
     assert cluster is not None
@@ -57,5 +57,5 @@ def check_cluster_file(data: bytes) -> None:
 def _read_as_client(layout: Layout) -> list[tuple[str, str, str]] | None:
     try:
         return [(entry.node, entry.url, entry.public_key) for entry in nodes.read_cluster_file(layout.cluster_file)]
-    except InvalidRequest:
+    except (InvalidRequest, NewerFormat):
         return None

@@ -42,7 +42,8 @@ def check_config(data: bytes) -> None:
         _check_refusal(error, len(data))
         return
     _check_usable(config)
-    assert parse_config(render_config(config), {}) == config
+    if data.decode(errors="ignore").encode() == data:  # TOML cannot hold a variable's other bytes
+        assert parse_config(render_config(config), {}) == config
 
 
 def _check_refusal(error: ConfigError, length: int) -> None:

@@ -67,6 +67,8 @@ def _followed(pack: bytes, offsets: dict[ObjectId, int], oid: ObjectId) -> str |
         while place < len(pack) and pack[place] & 0x80:
             place += 1
         place += 1
+        if place - offset > 10:  # no size is that long
+            return "corrupt"
         if kind in KINDS:
             return KINDS[kind] if place <= len(pack) else "corrupt"
         if kind == 7:
