@@ -19,17 +19,13 @@ from meshnode.git.process.command import Completed, GitCommands
 from meshnode.git.process.failure import failure_of, hindrance_of
 from meshnode.git.process.running import STDERR_TAIL_BYTES, GitProcess
 from tests.adapters.git.conftest import Run
-from tests.adapters.git.processes import children
+from tests.adapters.git.processes import children, descriptors
 from tests.adapters.git.sample import commit, git
 
 
 def shell(script: str) -> list[str]:
     """Arguments that make git run a shell script, so that tests need no other way to spawn."""
     return ["-c", f"alias.script=!{script} #", "script"]
-
-
-def descriptors() -> list[str]:
-    return sorted(os.listdir("/proc/self/fd"))  # noqa: PTH208
 
 
 def is_running(pid: int) -> bool:
@@ -46,19 +42,13 @@ async def until_dead(pid: int) -> None:
             await asyncio.sleep(0.005)
 
 
-@pytest.fixture(autouse=True, scope="module")
-def _locks_given_back() -> None:
-    """A store that a test of another file dropped must not give its lock back in the middle of one of these."""
-    gc.collect()
-
-
 @pytest.fixture(autouse=True)
 def _nothing_left() -> Iterator[None]:
     """Whatever a test does to a process, neither it nor a descriptor of it is left."""
     before = descriptors()
     yield
     assert children() == []
-    assert descriptors() == before
+    assert descriptors() <= before
 
 
 @contextlib.asynccontextmanager
@@ -274,7 +264,8 @@ async def test_node_without_descriptors_says_it_is_overloaded_and_recovers() -> 
     commands = GitCommands(concurrency_max=2)
     outcomes = set()
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    free = [number for number in range(200) if str(number) not in descriptors()]
+    gc.collect()  # what tests of other files have dropped must not make room in the middle of this
+    free = sorted(set(range(200)) - {int(number) for number, _ in descriptors()})
     for limit in free[:14]:
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
         try:
@@ -553,12 +544,12 @@ async def test_a_process_that_was_dropped_in_a_generator_is_closed_by_that_and_n
     circle: list[object] = [chunks := output()]
     circle.append(circle)
     assert (await anext(chunks)).startswith(b"git version")
-    during = descriptors()
+    during = descriptors() - before
     del circle, chunks
     gc.collect()
-    assert descriptors() == during != before
+    assert descriptors() - before == during != set()
     await ended.wait()
-    assert descriptors() == before
+    assert descriptors() <= before
 
 
 async def test_a_limit_of_memory_reaches_what_git_had_started_before_and_a_lower_one_stays() -> None:

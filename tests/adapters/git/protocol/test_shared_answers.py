@@ -16,6 +16,7 @@ import pytest
 
 from meshnode.base.errors import Corrupt, Overloaded
 from meshnode.git.protocol.shared_answers import ANSWERS_MAX, KEPT_S, RETRY_S, SMALL_BYTES, SharedAnswers, packs_bytes
+from tests.adapters.git.processes import descriptors
 from tests.sim.virtual_time import run_virtual
 
 SNAPSHOT = object()
@@ -214,15 +215,14 @@ def test_an_answer_that_nobody_else_gets_takes_its_room_until_its_last_reader_ha
 
 async def test_an_answer_that_makes_room_gives_its_file_back_at_once(tmp_path: Path) -> None:
     site = Site(tmp_path, bytes_max=4 * SMALL_BYTES)
-    gc.collect()  # files that other tests left open would be closed in between
-    before = len(await asyncio.to_thread(os.listdir, "/proc/self/fd"))
+    before = descriptors()
     for number in range(6):
         making = Making(bytes(SMALL_BYTES), b"more")
         making.may_go_on.set()
         assert len(await whole(site.ask(making, str(number)))) == SMALL_BYTES + 4
         del making
     gc.collect()
-    kept = len(await asyncio.to_thread(os.listdir, "/proc/self/fd")) - before
+    kept = len(descriptors() - before)
     assert kept == 3, "each is a little over a quarter of the room"
 
 
