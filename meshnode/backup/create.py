@@ -343,7 +343,7 @@ class _Batch:
         if listed.unreadable and old is not None:
             listed.config.update(old.config)
         base = None if before is None or not before.is_believed else old
-        reason = listed.unreadable
+        reason = listed.unreadable or None
         try:
             saved: SavedRepository | None = await self.run.save(listed, base, self._root(listed))
             self._silent = 0
@@ -367,9 +367,9 @@ class _Batch:
         self._kept.add(listed.id)
         await self._enter(listed.id, name, None if old is None else replace(old, name=name), listed.unreadable)
 
-    async def _enter(self, repository: str, name: str, saved: SavedRepository | None, lack: str) -> None:
+    async def _enter(self, repository: str, name: str, saved: SavedRepository | None, lack: str | None) -> None:
         """Put into the backup what it has of a repository; `lack` says why that is not all."""
-        if lack:
+        if lack is not None:
             kept = 0 if saved is None else saved.last.generation
             self.not_saved.append(NotSaved(id=repository, name=name, reason=lack[:500], kept_generation=kept))
         if saved is not None:

@@ -373,3 +373,9 @@ async def test_a_configuration_that_cannot_be_read_stays_as_it_was_and_commits_a
     for _ in range(2):
         assert [(one.name, one.kept_generation) for one in (await back_up()).not_saved] == [("a/one", 2)]
         assert (await saved(storage))["a/one"].config == {"receive.denyDeletes": "true"}
+
+
+async def test_a_failure_without_words_is_a_failure(cluster, back_up):
+    cluster.add("a/one")
+    cluster.failures["a/one"] = [Corrupt("")] * 3
+    assert [one.name for one in (await back_up()).not_saved] == ["a/one"]
