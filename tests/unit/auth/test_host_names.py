@@ -8,7 +8,7 @@ import pytest
 
 from meshnode.auth import channel as channel_module
 from meshnode.auth import host_names
-from meshnode.auth.channel import HEALTH, CallFailed, SignedChannel
+from meshnode.auth.channel import HEALTH, CallFailed
 from meshnode.auth.host_names import has_host_name
 from tests.unit.rpc.harness import Site
 from tests.unit.wire.samples import N2, N3
@@ -36,17 +36,7 @@ def name(monkeypatch):
 
 
 def channel_to(site, **options):
-    return SignedChannel(
-        "node2:7777",
-        audience=N2,
-        signer=site.signer("n1"),
-        registry=site.registry,
-        expected_issuer=f"node:{N2}",
-        credentials=None,
-        clock=site.clock,
-        connect_ms=60_000,
-        **options,
-    )
+    return site.channel("n1", "node2:7777", connect_ms=60_000, **options)
 
 
 async def failed_channel(site, **options):
@@ -101,7 +91,7 @@ async def test_a_doubt_ends_and_costs_no_connection_where_a_new_one_would_do_no_
     site = Site(own=N3 if leads_to_another else N2)
     async with site.serving():
         name.port = site.port
-        channel = channel_to(site)
+        channel = channel_to(Site(own=N2))
         channel._search.note_unanswered(grpc.StatusCode.UNAUTHENTICATED)
         await until(channel._search._task.done)
         assert [one.get_state().name == "SHUTDOWN" for one in name.dialled] == [False, True]

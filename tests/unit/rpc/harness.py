@@ -410,17 +410,18 @@ class Site:
             await server.stop(0)
             await self.supervisor.close()
 
-    def channel(self, caller: str) -> SignedChannel:
+    def channel(self, caller: str, target: str = "", *, connect_ms: int = 1_000, **options: bool) -> SignedChannel:
         """A signed channel of `caller` to this server; close it."""
         return SignedChannel(
-            f"127.0.0.1:{self.port}",
+            target or f"127.0.0.1:{self.port}",
             audience=self.own,
             signer=self.signer(caller),
             registry=self.registry,
             expected_issuer=node_issuer(self.own),
             credentials=None,
             clock=self.clock,
-            connect_ms=1_000,
+            connect_ms=connect_ms,
+            **options,
         )
 
     def signer(self, caller: str) -> TokenSigner:
