@@ -49,6 +49,9 @@ class Turn:
             self._held[self._key] = None
 
     async def __aexit__(self, *_: object) -> None:
+        self._leave()
+
+    def _leave(self) -> None:
         _count_off()
         self._pass_on()
 

@@ -26,6 +26,7 @@ from meshnode.base.ids import (
     RoundId,
     symbolic,
 )
+from meshnode.base.reading import READING, Reading, read_that_may_wait
 from meshnode.config import PushSettings
 from meshnode.core.refs import EMPTY_DIGEST, digest_of
 from meshnode.core.round import WriteKind
@@ -73,6 +74,16 @@ async def test_a_created_repository_has_its_head_and_nothing_else(disk: Disk) ->
     assert list(snapshot.names) == []
     assert await stores.reader.digest_on_disk(KEY) == state.refs_digest == round_.refs_digest
     assert await stores.store.list_replicas() == [KEY]
+
+
+async def test_a_read_that_had_a_round_applied_stands_back_for_writes_again(disk: Disk) -> None:
+    stores, round_ = disk.open(), Writes().create()
+    await stores.store.prepare(round_)
+    READING.set(reading := Reading("job", "List"))
+
+    await stores.store.apply(round_)
+
+    assert read_that_may_wait() is reading
 
 
 async def test_replicas_are_listed_by_their_homes(disk: Disk) -> None:

@@ -417,7 +417,7 @@ class _Stepping(Turn):
     async def __aexit__(self, *ending: object) -> None:
         if ending[0] is not None:
             self._forget(self._key)
-        self._pass_on()
+        self._leave()
 
 
 def _let_go(commands: GitCommands, lock: int) -> None:
