@@ -40,12 +40,13 @@ from meshnode.cli.checks import (
 )
 from meshnode.cli.client import ClusterClient, run_client
 from meshnode.cli.cluster_checks import check_cluster
+from meshnode.cli.find_node import local_endpoints
 from meshnode.cli.layout import OPERATOR, ClusterFile, Layout, read_cluster_file
 from meshnode.cli.outcome import ExitCode
 from meshnode.cli.output import print_json, print_note, print_table
 from meshnode.cli.position_checks import check_positions
 from meshnode.cli.process import find_process
-from meshnode.cli.target import Endpoint, Target, data_option, json_option, local_endpoints
+from meshnode.cli.target import Endpoint, Target, data_option, json_option
 from meshnode.config import Config, ConfigError, load_config
 from meshnode.core.nodes import NodeState
 from meshnode.presence import is_there

@@ -14,11 +14,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from meshnode.auth.keys import load_private_key
 from meshnode.base.errors import MeshError
 from meshnode.base.ids import parse_node_id
 from meshnode.cli.client import ClusterClient, run_client
+from meshnode.cli.layout import OPERATOR, ClusterFile, Layout
 from meshnode.cli.outcome import CommandError, ExitCode
-from meshnode.cli.target import Endpoint, Target
+from meshnode.cli.target import Endpoint, Target, pinned_endpoints
 from meshnode.v1 import cluster_pb2
 
 _METHOD: Final = "/mesh.v1.ClusterService/ListNodes"
@@ -68,6 +70,19 @@ def list_endpoints(target: Target) -> tuple[Endpoint, ...]:
         return tuple(run_client(target, lambda client: read_endpoints(client, target)))
     except MeshError:
         return target.endpoints
+
+
+def local_endpoints(layout: Layout, cluster: ClusterFile) -> tuple[Endpoint, ...]:
+    """`list_endpoints` by the word of the nodes that `cluster.json` names. Raises InvalidRequest."""
+    pinned = Target(
+        endpoints=pinned_endpoints(layout, cluster),
+        key=load_private_key(layout.operator_key),
+        application=OPERATOR,
+        cluster_id=cluster.cluster_id,
+        is_verbose=False,
+        layout=layout,
+    )
+    return list_endpoints(pinned)
 
 
 def _endpoint(listed: cluster_pb2.Node, pinned: Endpoint | None, first: Endpoint) -> Endpoint | None:

@@ -172,24 +172,6 @@ def json_option(command: F) -> F:
     return click.option("--json", "is_json", is_flag=True, help="Answer in JSON.")(command)
 
 
-def local_endpoints(layout: Layout, cluster: ClusterFile) -> tuple[Endpoint, ...]:
-    """Every node that the cluster has now, by the word of those that `cluster.json` names; these, where none answers.
-
-    Raises InvalidRequest.
-    """
-    from meshnode.cli.find_node import list_endpoints  # noqa: PLC0415 - it calls nodes, and calls begin with a `Target`
-
-    pinned = Target(
-        endpoints=pinned_endpoints(layout, cluster),
-        key=load_private_key(layout.operator_key),
-        application=OPERATOR,
-        cluster_id=cluster.cluster_id,
-        is_verbose=False,
-        layout=layout,
-    )
-    return list_endpoints(pinned)
-
-
 def pinned_endpoints(layout: Layout, cluster: ClusterFile, tls: TlsSettings | None = None) -> tuple[Endpoint, ...]:
     """The nodes that `cluster.json` names, whoever has joined or gone since.
 

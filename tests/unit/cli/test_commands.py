@@ -29,9 +29,9 @@ from meshnode.base.errors import (
     RepositoryNotFound,
 )
 from meshnode.cli.blueprint import make_cluster_files, plan_local_cluster
+from meshnode.cli.find_node import local_endpoints
 from meshnode.cli.layout import ClusterFile, Layout, read_cluster_file, require_cluster_file, write_cluster_file
 from meshnode.cli.repository_import import read_list
-from meshnode.cli.target import local_endpoints
 from meshnode.config import ConfigError
 from meshnode.core.applications import Application, Role
 from meshnode.v1 import cluster_applications_pb2 as applications_pb2

@@ -13,8 +13,9 @@ from meshnode.base.errors import CatalogUnavailable
 from meshnode.cli.blueprint import make_cluster_files, plan_local_cluster
 from meshnode.cli.checks import Check, Status
 from meshnode.cli.cluster_checks import FEW, check_cluster
+from meshnode.cli.find_node import local_endpoints
 from meshnode.cli.layout import OPERATOR, Layout
-from meshnode.cli.target import Target, local_endpoints
+from meshnode.cli.target import Target
 from meshnode.cli.unhealthy import METHOD
 from meshnode.core.applications import Application, Role
 from meshnode.v1 import cluster_health_pb2 as pb
