@@ -35,6 +35,7 @@ class Elsewhere:
         self.default_branch = MAIN
         self.is_broken = False
         self.wanted: list[set[str]] = []
+        self.had: set[str] = set()
 
     async def look(self, url: str) -> RemoteRepository:
         if self.is_broken:
@@ -43,7 +44,8 @@ class Elsewhere:
             url=url, object_format="sha1", references=dict(self.references), default_branch=self.default_branch
         )
 
-    async def fetch(self, _remote, wants, _haves):
+    async def fetch(self, _remote, wants, haves):
+        self.had = set(haves)
         self.wanted.append(set(wants))
         yield b"PACK" + bytes(8) + b" ".join(oid.encode() for oid in wants)
 
@@ -91,6 +93,19 @@ def test_it_has_what_the_other_server_has_also_when_nodes_go() -> None:
         generation = (await cluster.record(NAME)).generation
         await cluster.clock.sleep(LONG_MS)
         assert (await cluster.record(NAME)).generation == generation  # nothing new, nothing written
+
+    play(story)
+
+
+def test_among_very_many_references_the_other_server_hears_first_of_those_that_new_work_stands_on(monkeypatch) -> None:
+    monkeypatch.setattr("meshnode.engine.write.mirrors.HAVES_MAX", 3)
+
+    async def story(cluster: MemoryCluster, elsewhere: Elsewhere) -> None:
+        elsewhere.references |= {f"refs/changes/{number}/head": str(number) * 40 for number in range(1, 9)}
+        await cluster.clock.sleep(LONG_MS)
+        elsewhere.references["refs/changes/7/head"] = C
+        await cluster.clock.sleep(LONG_MS)
+        assert (elsewhere.wanted[-1], elsewhere.had) == ({C}, {"7" * 40, A, B})
 
     play(story)
 

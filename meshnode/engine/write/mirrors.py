@@ -12,6 +12,7 @@ more often broken than emptied.
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass, field
 from typing import Final
@@ -20,6 +21,7 @@ from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest, MeshError
 from meshnode.base.ids import SYMBOLIC, ObjectId, RepositoryId, parse_repository_id
 from meshnode.config import ImportSettings
+from meshnode.core.default_branch import BRANCHES
 from meshnode.core.keys import CONFIGS, config_key, mirror_key
 from meshnode.core.mirrors import MIRROR_ACTOR, MirrorState, decode_mirror_state, encode_mirror_state
 from meshnode.core.record import Record, RepositoryState, consistent_nodes
@@ -138,10 +140,7 @@ class Mirrors:
             return False
         if not remote.references or remote.object_format != record.object_format:
             raise InvalidRequest("the other server shows another repository than before, or none; nothing was changed")
-        known = {*snapshot.refs.values(), *snapshot.peeled.values()}
-        oids, _ = await in_background(len(edits), new_tips, edits)
-        wants = [oid for oid in oids if oid not in known]
-        haves = [ObjectId(value) for value in sorted(known) if not value.startswith(SYMBOLIC)][:HAVES_MAX]
+        wants, haves = await in_background(len(snapshot.refs) + len(edits), _question, snapshot, edits)
 
         async def draft(at: RecordAt, snapshot: RefsSnapshot, has_pack: bool) -> Draft | None:
             assert at.record is not None
@@ -168,6 +167,16 @@ class Mirrors:
         await self.site.catalog.transact(
             [Compare(config_key(repository), config_revision)], [Put(key, encode_mirror_state(state))]
         )
+
+
+def _question(snapshot: RefsSnapshot, edits: Sequence[RefEdit]) -> tuple[list[ObjectId], list[ObjectId]]:
+    """What is wanted, and what is here already: first where the references were that move, then branches, for new work stands on those."""
+    known = {*snapshot.refs.values(), *snapshot.peeled.values()}
+    moved = [edit.old for edit in edits if edit.old]
+    branches = [value for name, value in snapshot.refs.items() if name.startswith(BRANCHES)]
+    values = dict.fromkeys([*moved, *branches, *snapshot.refs.values()])
+    haves = [ObjectId(value) for value in values if not value.startswith(SYMBOLIC)]
+    return [oid for oid in new_tips(edits)[0] if oid not in known], haves[:HAVES_MAX]
 
 
 async def _plan(snapshot: RefsSnapshot, remote: RemoteRepository) -> tuple[RefEdit, ...]:
