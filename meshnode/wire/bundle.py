@@ -11,16 +11,22 @@ Source: gitformat-bundle(5).
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator
 from typing import Final
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import HEAD, ObjectId, RefName, is_private_name, parse_object_id, parse_ref_name
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.default_branch import find_default_branch
+from meshnode.core.left_out import briefly, detached_head
 
 HEADER_BYTES_MAX: Final = 32 << 20
 """Longest header of a bundle, about 300,000 references."""
+_LINE_BYTES: Final = 64
+_OF_A_CLONE: Final = re.compile(r"main-worktree/|worktrees/|[A-Z_]+_HEAD\Z")
+"""What git keeps beside `refs/`: `--all` brings the HEADs of the other working trees."""
 _SIGNATURES: Final = {b"# v2 git bundle": 2, b"# v3 git bundle": 3}
 
 
@@ -57,7 +63,8 @@ async def read_bundle(chunks: AsyncIterator[bytes]) -> tuple[BundleHeader, Async
             raise InvalidRequest("not a bundle, or its header is too long", bytes_max=HEADER_BYTES_MAX)
     if end < 0:
         raise InvalidRequest("the bundle ends inside its header")
-    return parse_header(bytes(data[:end])), _rest(bytes(data[end + 2 :]), chunks)
+    header = await in_background(end // _LINE_BYTES, parse_header, bytes(data[:end]))
+    return header, _rest(bytes(data[end + 2 :]), chunks)
 
 
 def parse_header(header: bytes) -> BundleHeader:
@@ -87,7 +94,7 @@ def parse_header(header: bytes) -> BundleHeader:
             )
         oid_text, _, name = line.decode("utf-8", "surrogateescape").partition(" ")
         oid = parse_object_id(oid_text, object_format=object_format)
-        if is_private_name(name):
+        if is_private_name(name) or _OF_A_CLONE.match(name):
             left_out.append(f"reference {name}")
             continue
         ref = parse_ref_name(name)
@@ -102,7 +109,7 @@ def parse_header(header: bytes) -> BundleHeader:
         references=references,
         head=head,
         default_branch=find_default_branch(references, head=branch, at=head),
-        left_out=tuple(left_out),
+        left_out=briefly([*left_out, *(detached_head(references, head) if references else ())]),
     )
 
 

@@ -7,8 +7,9 @@ from contextlib import aclosing
 from typing import Any, Final
 
 from meshnode.base.errors import InvalidRequest
-from meshnode.base.ids import NodeId, parse_ref_name, parse_repository_name
+from meshnode.base.ids import NodeId, RefName, parse_ref_name, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.engine.write.edits import FIRST_BRANCHES
 from meshnode.git.replica.unpacker import GitUnpacker
 from meshnode.ports import Imports, ImportSource, Membership, Sender
 from meshnode.rpc.pipeline.call import Answer, Call
@@ -49,11 +50,14 @@ class RepositoryImports:
     async def _create_from_bundle(self, first: Any, rest: AsyncIterator[Any], call: Call) -> Answer:
         async with aclosing(_data(rest)) as data:
             header, pack = await read_bundle(data)
+            references = header.references
+            if not references and header.head:  # `git bundle create FILE HEAD`
+                references = {_branch_of(first.header) or FIRST_BRANCHES[0]: header.head}
             source = ImportSource(
                 object_format=header.object_format,
-                references=header.references,
+                references=references,
                 default_branch=header.default_branch,
-                pack=pack if header.references else None,
+                pack=pack if references else None,
                 left_out=header.left_out,
                 sender=Sender.STORAGE,
             )
@@ -64,11 +68,10 @@ class RepositoryImports:
             return await self._create(first.header, source, call)
 
     async def _create(self, header: pb.ImportHeader, source: ImportSource, call: Call) -> Answer:
-        branch = parse_ref_name(BRANCHES + header.default_branch) if header.default_branch else None
         result = await self.imports.create_from(
             parse_repository_name(header.name),
             source,
-            default_branch=branch,
+            default_branch=_branch_of(header),
             request_key=request_key_of(header.request_key),
             actor=call.actor,
         )
@@ -80,6 +83,10 @@ class RepositoryImports:
             position=position_message(result.generation, self.own, result.record.repository),
             left_out=source.left_out,
         )
+
+
+def _branch_of(header: pb.ImportHeader) -> RefName | None:
+    return parse_ref_name(BRANCHES + header.default_branch) if header.default_branch else None
 
 
 async def _data(messages: AsyncIterator[Any]) -> AsyncGenerator[bytes, None]:

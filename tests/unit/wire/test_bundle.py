@@ -60,6 +60,23 @@ def test_a_stash_is_left_out_and_named() -> None:
     assert (header.references, header.left_out) == ({"refs/heads/main": A}, ("reference refs/stash",))
 
 
+@pytest.mark.parametrize("name", ["worktrees/task/HEAD", "main-worktree/HEAD", "ORIG_HEAD"])
+def test_what_is_of_one_clone_is_left_out_and_named(name: str) -> None:
+    header = parse_header(f"# v2 git bundle\n{A} refs/heads/main\n{A} HEAD\n{B} {name}".encode())
+    assert (header.references, header.left_out) == ({"refs/heads/main": A}, (f"reference {name}",))
+
+
+def test_a_head_that_no_reference_is_at_is_named() -> None:
+    header = parse_header(f"# v2 git bundle\n{A} refs/heads/main\n{B} HEAD".encode())
+    assert header.left_out == (f"HEAD, which is detached at {B}",)
+
+
+def test_what_is_left_out_fits_into_an_answer() -> None:
+    lines = [b"%b refs/caf\xe9-%d" % (A.encode(), number) for number in range(5_000)]
+    left_out = parse_header(b"\n".join([b"# v2 git bundle", *lines])).left_out
+    assert (len(left_out), left_out[0], left_out[-1]) == (1_000, "reference refs/caf?-0", "and 4001 more")
+
+
 @pytest.mark.parametrize(
     "header",
     [
