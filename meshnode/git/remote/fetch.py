@@ -8,19 +8,33 @@ Source: gitprotocol-http(5), gitprotocol-pack(5).
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Collection, Sequence
 from dataclasses import field
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import InvalidRequest, MeshError, RemoteUnavailable
-from meshnode.base.ids import HEAD, ObjectId, RefName, is_private_name, is_zero, parse_object_id, parse_ref_name
+from meshnode.base.errors import InvalidRequest, MeshError, RemoteUnavailable, TooLarge
+from meshnode.base.ids import (
+    HEAD,
+    ObjectId,
+    RefName,
+    is_private_name,
+    is_zero,
+    parse_object_format,
+    parse_object_id,
+    parse_ref_name,
+)
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.default_branch import find_default_branch
+from meshnode.core.left_out import briefly, detached_head
 from meshnode.git.process.pktline import FLUSH, Band, Marker, PacketReader, chomp, format_packet
 
 ADVERTISEMENT_BYTES_MAX: Final = 256 << 20
-"""Longest list of references that a server may send, about two million of them."""
+LINES_MAX: Final = 2_000_000
+"""Longest list of references that a server may send; an annotated tag has two lines."""
+_SLICE: Final = 1_000
+"""Lines that are read before the loop runs again: what came compressed is there all at once."""
 _ANSWER_BYTES_MAX: Final = 1 << 62
 """How large a pack may be is for `push.pack_bytes_max` to say, where it is taken in."""
 _NOTHING: Final = "capabilities^{}"
@@ -44,9 +58,15 @@ async def read_advertisement(chunks: AsyncIterator[bytes]) -> Advertisement:
     """Read what a server has.
 
     Raises:
-        RemoteUnavailable: it does not answer as a Git server. InvalidRequest: what it has cannot be taken.
+        RemoteUnavailable: it does not answer as a Git server. InvalidRequest, TooLarge: what it has cannot be taken.
     """
-    lines = [line async for line in _lines(PacketReader(chunks, bytes_max=ADVERTISEMENT_BYTES_MAX))]
+    lines: list[bytes] = []
+    async for line in _lines(PacketReader(chunks, bytes_max=ADVERTISEMENT_BYTES_MAX)):
+        lines.append(line)
+        if len(lines) > LINES_MAX:
+            raise TooLarge("the other server has too many references", lines_max=LINES_MAX)
+        if not len(lines) % _SLICE:
+            await asyncio.sleep(0)
     if not lines:  # how older servers tell of an empty repository
         return Advertisement()
     return await in_background(len(lines), _parse_advertisement, lines)
@@ -58,7 +78,7 @@ def _parse_advertisement(lines: Sequence[bytes]) -> Advertisement:
     if not told or _NEEDED not in capabilities:
         raise RemoteUnavailable("the other server does not speak Git's smart protocol as needed")
     facts = dict(text.partition("=")[::2] for text in capabilities if "=" in text and not text.startswith("symref="))
-    object_format = facts.get("object-format", "sha1")
+    object_format = parse_object_format(facts.get("object-format", "sha1"))
     head_branch = next((text[len("symref=HEAD:") :] for text in capabilities if text.startswith("symref=HEAD:")), "")
     references: dict[RefName, ObjectId] = {}
     left_out: list[str] = []
@@ -85,7 +105,7 @@ def _parse_advertisement(lines: Sequence[bytes]) -> Advertisement:
         default_branch=find_default_branch(
             references, head=parse_ref_name(head_branch) if head_branch else None, at=head
         ),
-        left_out=tuple(left_out),
+        left_out=briefly([*left_out, *detached_head(references, head)]),
     )
 
 

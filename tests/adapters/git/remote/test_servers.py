@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from aiohttp.web import Response
 
-from meshnode.base.errors import InvalidRequest, RemoteRefused, RemoteUnavailable
+from meshnode.base.errors import InvalidRequest, RemoteRefused, RemoteUnavailable, TooLarge
 from meshnode.base.ids import RefName
 from meshnode.config import LimitSettings
 from meshnode.git.process.pktline import FLUSH, format_packet
@@ -167,6 +167,20 @@ def moved(location: str) -> Response:
 async def test_a_wrong_answer_is_told_as_the_other_servers_fault(tmp_path, answer, words):
     async with serving(GitServer(tmp_path, answers={"GET": answer})) as server:
         with pytest.raises(RemoteUnavailable, match=words):
+            await remotes().look(server.url("a.git"))
+
+
+async def test_a_kind_of_ids_that_is_not_known_is_named(tmp_path):
+    answer = advertised(format_packet(OID + b" refs/heads/main\0side-band-64k object-format=blake3\n") + FLUSH)
+    async with serving(GitServer(tmp_path, answers={"GET": answer})) as server:
+        with pytest.raises(InvalidRequest, match="blake3"):
+            await remotes().look(server.url("a.git"))
+
+
+async def test_a_list_of_references_without_an_end_is_given_up(tmp_path, monkeypatch):
+    monkeypatch.setattr("meshnode.git.remote.fetch.LINES_MAX", 5_000)
+    async with serving(GitServer(tmp_path, answers={"GET": advertised(FIRST + b"0006ab" * 5_000)})) as server:
+        with pytest.raises(TooLarge, match="too many references"):
             await remotes().look(server.url("a.git"))
 
 
