@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sized
 from enum import Enum
 from typing import Final, NamedTuple
 
+from meshnode.base.errors import TooLarge
 from meshnode.base.ids import (
     Generation,
     NodeId,
@@ -258,6 +259,14 @@ def _round(fields: Fields) -> Round:
     )
     check_inherited(round_)
     return round_
+
+
+def check_edit_count(count: int) -> None:
+    """Check that peers would take a round of so many edits. Raises TooLarge."""
+    if count > EDITS_MAX:
+        raise TooLarge(
+            "too many references for one write; push the others later", references=count, references_max=EDITS_MAX
+        )
 
 
 def check_inherited(round_: Round) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Coroutine
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.ids import (
     HEAD,
@@ -26,7 +27,7 @@ from meshnode.core.keys import config_key
 from meshnode.core.refs import RefEdit
 from meshnode.core.repository_config import RepositoryConfig, encode_repository_config
 from meshnode.core.request_marks import request_mark_key
-from meshnode.core.round import WriteKind
+from meshnode.core.round import WriteKind, check_edit_count
 from meshnode.engine.ground.records import RecordAt
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.write.api_writes import ApiWrites
@@ -72,7 +73,7 @@ class ApiImports:
         place = self.writes.places.draw()
         key = place.key
         head = default_branch or source.default_branch or FIRST_BRANCHES[0]
-        edits = (RefEdit(HEAD, None, symbolic(head)), *_edits(source))
+        edits = (RefEdit(HEAD, None, symbolic(head)), *await in_background(len(source.references), _edits, source))
         delivery = Delivery(self.writes.writer, None, name, key, source.object_format, sender=source.sender)
         request = Request(request_key, actor)
         mark = request_mark_key(WriteKind.CREATE, (name,), request_key=request_key, actor=actor)
@@ -121,7 +122,8 @@ def _configured(names: NameChange, repository: RepositoryId, mirror_of: str) -> 
 
 
 def _edits(source: ImportSource) -> list[RefEdit]:
-    """References to be made, checked to have names and to be able to live beside each other. Raises InvalidRequest."""
+    """References to be made, checked to have names and to be able to live beside each other. Raises InvalidRequest, TooLarge."""
+    check_edit_count(len(source.references) + 1)  # with HEAD
     if source.references and source.pack is None:
         raise InvalidRequest("there are references, but no objects")
     plan = EditPlan(RefsSnapshot(generation=Generation(0), refs={}, peeled={}))
