@@ -1918,7 +1918,8 @@ class RepositoryService:
         """Create a repository with everything a bundle of `git bundle create --all` holds, in one write: all of it or
         nothing.
 
-        INVALID_ARGUMENT: no bundle, one that needs other objects, or objects that are refused as in a push.
+        One of HEAD alone becomes the default branch. INVALID_ARGUMENT: no bundle, one that needs other objects, or
+        objects that are refused as in a push.
         """
         return await self._caller.upload(
             _REPOSITORY_CREATE_FROM_BUNDLE, requests, repository_pb2.CreateResponse, timeout_ms=timeout_ms
@@ -1933,7 +1934,9 @@ class RepositoryService:
     ) -> repository_pb2.CreateResponse:
         """The same from a tar archive (plain, gzip, bzip2 or xz) of a bare repository.
 
-        Objects, references and HEAD are taken, configuration and hooks are not.
+        Objects, references and HEAD are taken, configuration and hooks are not. Of several repositories the one with
+        the shortest path is taken. INVALID_ARGUMENT: the archive is cut short or damaged, or a part of the repository
+        lies behind a symbolic link.
         """
         return await self._caller.upload(
             _REPOSITORY_CREATE_FROM_ARCHIVE, requests, repository_pb2.CreateResponse, timeout_ms=timeout_ms

@@ -1,4 +1,4 @@
-"""Tens of thousands of references at once keep no node's event loop: pushed, listed, cloned, forked, repaired, deleted."""
+"""Tens of thousands of references at once keep no node's event loop: pushed, listed, cloned, forked, repaired, deleted, imported."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ import pytest
 from meshnode.client import MeshClient, load_private_key, read_cluster_file
 from meshnode.v1 import ref_pb2, repository_pb2
 from tests.e2e import loop_watch
+from tests.e2e.api.caller import Api
+from tests.e2e.api.test_repository_imports import archive_of, bundle_of, from_archive, from_bundle
 from tests.e2e.cluster import Cluster, git, list_refs, running_cluster
 from tests.e2e.raw import RECEIVE, ZERO, push_commands, send
 
@@ -118,3 +120,12 @@ def test_many_references_are_pushed_read_forked_repaired_and_deleted(
     push(watched, 2, name, many, gone)
     assert set(list_refs(watched.url(3, name))) == {"HEAD", "refs/heads/main"}
     assert watched.meshnode("repo", "verify", name, timeout_s=120).returncode == 0
+
+
+def test_many_references_are_imported(watched: Cluster, name: str, many: Path) -> None:
+    with Api(watched) as api:
+        from_bundle(api, bundle_of(many), name=f"{name}/bundle")
+        from_archive(api, archive_of(many), name=f"{name}/archive")
+    assert (
+        list_refs(watched.url(1, f"{name}/bundle")) == list_refs(watched.url(2, f"{name}/archive")) == list_refs(many)
+    )

@@ -1,38 +1,33 @@
 """Makes import sources of archives of bare repositories.
 
-    upload -> a file -> objects and references of it, by name (`git/replica/archive.py`) -> pack
+    upload -> a file -> objects and references of it, by name (`archive.py`, in a process of its own) -> pack
 
 The objects are checked like those of a push.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Final
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest, Overloaded
 from meshnode.base.ids import (
-    HEAD,
     ObjectId,
     PartitionId,
     RefName,
-    RefValue,
     RepositoryId,
-    is_private_name,
-    symbolic_target,
 )
 from meshnode.config import PushSettings
-from meshnode.core.default_branch import find_default_branch
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.files import disk_errors, on_disk, remove_tree
 from meshnode.git.process.failure import failure_of
 from meshnode.git.process.queries import CHUNK_BYTES, PLAIN
-from meshnode.git.replica.archive import extract
+from meshnode.git.replica.archive_process import extract_beside
 from meshnode.git.replica.ingest import PACK_DEADLINE_MS
 from meshnode.git.replica.pack_limits import memory_environment, memory_setting
-from meshnode.git.replica.refs import read_refs
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.ports import ImportSource, Sender
 
@@ -63,19 +58,13 @@ class GitUnpacker:
             await on_disk(path.mkdir, parents=True)
             await self._save(archive, path / "archive")
             repository = path / "repository.git"
-            found = await on_disk(extract, path / "archive", repository, UNPACKED_FACTOR * self._push.pack_bytes_max)
-            disk = await on_disk(read_refs, repository, found.object_format)
-            head = disk.refs.pop(HEAD, RefValue(""))
-            references, left_out = _sorted_out(disk.refs)
-            branch = symbolic_target(head)
+            found = await extract_beside(path / "archive", repository, UNPACKED_FACTOR * self._push.pack_bytes_max)
             yield ImportSource(
                 object_format=found.object_format,
-                references=references,
-                default_branch=find_default_branch(
-                    references, head=branch, at=ObjectId(head) if branch is None else None
-                ),
-                pack=self._pack(repository, references, found.gap) if references else None,
-                left_out=(*left_out, *found.left_out),
+                references=found.references,
+                default_branch=found.default_branch,
+                pack=self._pack(repository, found.references, found.gap) if found.references else None,
+                left_out=found.left_out,
                 sender=Sender.STORAGE,
             )
         finally:
@@ -109,7 +98,7 @@ class GitUnpacker:
             config=(memory_setting(self._push),),
         )
         async with process:
-            process.feed("".join(f"{oid}\n" for oid in sorted(set(references.values()))).encode())
+            process.feed(await in_background(len(references), _lines, references.values()))
             while chunk := await process.read_bulk(CHUNK_BYTES):
                 yield chunk
             returncode = await process.wait()
@@ -119,15 +108,5 @@ class GitUnpacker:
                 raise InvalidRequest(gap or "the archive's objects cannot be read", detail=detail)
 
 
-def _sorted_out(refs: Mapping[RefName, RefValue]) -> tuple[dict[RefName, ObjectId], list[str]]:
-    """References that can be taken, and words on the others: aliases of branches, and names that no push may have."""
-    references, left_out = {}, []
-    for name, value in sorted(refs.items()):
-        target = symbolic_target(value)
-        if target is not None:
-            left_out.append(f"reference {name}, which only leads to {target}")
-        elif is_private_name(name):
-            left_out.append(f"reference {name}")
-        else:
-            references[name] = ObjectId(value)
-    return references, left_out
+def _lines(oids: Iterable[ObjectId]) -> bytes:
+    return "".join(f"{oid}\n" for oid in dict.fromkeys(oids)).encode()

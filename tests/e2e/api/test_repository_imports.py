@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from meshnode.base.errors import InvalidRequest, MeshError, RepositoryExists
+from meshnode.base.errors import InvalidRequest, MeshError, RepositoryExists, TooLarge
+from meshnode.core.round import EDITS_MAX
 from meshnode.v1 import repository_pb2 as pb
 from tests.adapters.git.replica.costly_packs import chain, pack_of
 from tests.chaos.packs import EMPTY_TREE, make_commit
@@ -45,9 +46,9 @@ def from_archive(api: Api, data: bytes, *, node: int = 0, **header: str) -> pb.C
     return answer
 
 
-def bundle_of(path: Path) -> bytes:
+def bundle_of(path: Path, what: str = "--all") -> bytes:
     return subprocess.run(
-        ["git", "bundle", "create", "--quiet", "-", "--all"], cwd=path, check=True, capture_output=True
+        ["git", "bundle", "create", "--quiet", "-", what], cwd=path, check=True, capture_output=True
     ).stdout
 
 
@@ -142,6 +143,30 @@ def test_a_clone_of_an_import_checks_something_out(api: Api, cluster: Cluster, n
     assert head_of(cluster, f"{name}/again") == "ref: refs/heads/trunk"
 
 
+@pytest.mark.parametrize("branch", ["", "trunk"])
+def test_a_bundle_of_head_alone_becomes_a_branch(
+    api: Api, cluster: Cluster, name: str, history: Path, branch: str
+) -> None:
+    from_bundle(api, bundle_of(history, "HEAD"), name=name, default_branch=branch)
+    tip = list_refs(history)["HEAD"]
+    assert list_refs(cluster.url(1, name)) == {"HEAD": tip, f"refs/heads/{branch or 'main'}": tip}
+
+
+def test_a_bundle_of_a_clone_with_several_working_trees_is_taken(
+    api: Api, cluster: Cluster, name: str, history: Path, tmp_path: Path
+) -> None:
+    git("clone", "--quiet", "--no-checkout", str(history), str(tmp_path / "clone"))
+    git("worktree", "add", "--quiet", "--no-checkout", "-b", "task", "../task", cwd=tmp_path / "clone")
+    assert "reference worktrees/task/HEAD" in from_bundle(api, bundle_of(tmp_path / "clone"), name=name).left_out
+    assert "refs/heads/task" in list_refs(cluster.url(1, name))
+
+
+def test_more_references_than_a_round_takes_are_refused_before_objects_come(api: Api, name: str) -> None:
+    lines = b"".join(b"%b refs/a/%x\n" % (b"a" * 40, number) for number in range(EDITS_MAX))
+    with pytest.raises(TooLarge, match="too many references"):
+        from_bundle(api, b"# v2 git bundle\n" + lines + b"\n", name=name)
+
+
 def test_what_is_left_out_is_named_and_an_empty_repository_comes_too(
     api: Api, name: str, history: Path, tmp_path: Path
 ) -> None:
@@ -207,7 +232,8 @@ def test_what_is_no_repository_makes_nothing(api: Api, cluster: Cluster, name: s
     lacking = make_oddities(tmp_path / "lacking.git")
     for pack in (lacking / "objects" / "pack").iterdir():
         pack.unlink()
-    for data in (b"", b"junk" * 10_000, archive_of(empty), archive_of(lacking), archive_of(work)[:-200]):
+    cut = archive_of(work)[:-200], archive_of(work, "w").rstrip(b"\0").partition(b"project.git/.git/refs")[0]
+    for data in (b"", b"junk" * 10_000, archive_of(empty), archive_of(lacking), *cut):
         with pytest.raises(InvalidRequest):
             from_archive(api, data, name=name)
         assert not exists(api, name)
