@@ -29,7 +29,8 @@ _LEFT_OUT: Final = re.compile(
 _NO_LANGUAGES: Final = frozenset(
     {
         "Text only", "Text output", "Markdown", "reStructuredText", "JSON", "YAML", "TOML", "INI", "XML", "Diff",
-        "Groff", "Properties", "Debian Control file", "Org Mode", "BibTeX", "PEM", "JSON5", "JSONBareObject",
+        "Groff", "Properties", "Debian Control file", "Org Mode", "BibTeX", "ASCII armored", "JSON5", "JSONBareObject",
+        "Gettext Catalog", "Desktop file", "Systemd",
     }
 )  # fmt: skip
 _CLEAR: Final = {
@@ -37,8 +38,10 @@ _CLEAR: Final = {
     ".h": "C", ".html": "HTML", ".inc": "PHP", ".java": "Java", ".js": "JavaScript", ".m": "Objective-C", ".md": "",
     ".php": "PHP", ".pl": "Perl", ".pm": "Perl", ".pro": "Prolog", ".py": "Python", ".r": "R", ".rb": "Ruby", ".s": "GAS",
     ".sh": "Bash", ".sql": "SQL", ".t": "Perl", ".tex": "TeX", ".ts": "TypeScript", ".txt": "", ".v": "Verilog",
+    ".cts": "TypeScript", ".gd": "GDScript", ".mm": "Objective-C++", ".mts": "TypeScript", ".sc": "Scala", ".svelte": "Svelte",
+    ".def": "", ".eps": "", ".mo": "", ".mod": "", ".tmpl": "",
 }  # fmt: skip
-"""Where several claim a suffix, what it nearly always is; "" for prose."""
+"""Where several claim a suffix, or none does, what it nearly always is; "" for prose, data and `go.mod`."""
 
 
 def language_of(path: str) -> str:

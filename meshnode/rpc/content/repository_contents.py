@@ -149,7 +149,7 @@ class RepositoryContents:
             return body + pb.FindLicenseResponse(position=read.position).SerializeToString()
 
     async def _license(self, read: ObjectRead, tree: ObjectId) -> pb.FindLicenseResponse:
-        path = license_file([name async for name in self._root_files(read, tree)])
+        path = await compute(license_file, [name async for name in self._root_files(read, tree)])
         if path is None:
             return pb.FindLicenseResponse()
         (info,) = await self.objects.look_up(read.key, [name_in(tree, path)])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
@@ -40,6 +41,9 @@ included in all copies. THE SOFTWARE IS PROVIDED "AS IS", WITHOUT WARRANTY"""
             "ISC",
         ),
         (b"This is free and unencumbered software released into the public domain.", "Unlicense"),
+        (MIT.decode().encode("utf-16"), "MIT"),
+        (MIT + b"\nParts are under the Apache License, Version 2.0, January 2004", "MIT"),
+        (b"## GNU GENERAL PUBLIC LICENSE\r\n\r\n_Version 3, 29 June 2007_", "GPL-3.0"),
         (b"All rights reserved.", ""),
         (b"", ""),
         (b"\xff\xfe\x00", ""),
@@ -50,11 +54,24 @@ def test_license_is_known_by_its_wording(text: bytes, spdx_id: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("name", "spdx_id"),
+    {
+        "Apache-2.0": "Apache-2.0", "BSD": "BSD-3-Clause", "CC0-1.0": "CC0-1.0", "GPL-2": "GPL-2.0", "GPL-3": "GPL-3.0",
+        "LGPL-2": "LGPL-2.0", "LGPL-2.1": "LGPL-2.1", "LGPL-3": "LGPL-3.0", "MPL-2.0": "MPL-2.0",
+        "Artistic": "", "GFDL-1.3": "", "GPL-1": "", "MPL-1.1": "",
+    }.items(),
+)  # fmt: skip
+def test_whole_texts_as_debian_has_them_are_not_taken_for_licenses_that_they_name(name: str, spdx_id: str) -> None:
+    assert guess_license(Path("/usr/share/common-licenses", name).read_bytes()) == spdx_id
+
+
+@pytest.mark.parametrize(
     ("names", "chosen"),
     [
         ([b"README", b"LICENSE", b"COPYING"], b"LICENSE"),
         ([b"LICENSE.md", b"LICENSE"], b"LICENSE"),
-        ([b"COPYING.LESSER", b"COPYING"], b"COPYING"),
+        ([b"COPYING.LESSER", b"COPYING"], b"COPYING.LESSER"),
+        ([b"license.go", b"LICENSE.txt"], b"LICENSE.txt"),
         ([b"licence.txt"], b"licence.txt"),
         ([b"licenses.py", b"copyingmachine"], None),
         ([], None),
@@ -74,6 +91,11 @@ def test_file_of_the_license_is_known_by_its_name(names: list[bytes], chosen: by
         ("x.ts", "TypeScript"),
         ("x.R", "R"),
         ("CMakeLists.txt", "CMake"),
+        ("view.mm", "Objective-C++"),
+        ("go.mod", ""),
+        ("de.po", ""),
+        ("de.mo", ""),
+        ("ca.pem", ""),
         ("notes.txt", ""),
         ("README.md", ""),
         ("vendor/x.py", ""),
