@@ -23,6 +23,8 @@ OFFSET_MINUTES_MAX: Final = 24 * 60 - 1
 _CRUD: Final = "".join(map(chr, range(33))) + ",:;<>\"\\'"
 """What git takes from both ends of a name. Since 2.42 the dot of "John Doe Jr." stays, whichever git is installed here."""
 _REFUSED: Final = set("<>\n\0")
+_NO_CHARSETS: Final = frozenset({"idna", "punycode", "raw-unicode-escape", "unicode-escape"})
+"""Codecs of Python that git does not know; some take minutes for a long message."""
 
 
 def format_person(person: Person) -> bytes:
@@ -108,10 +110,15 @@ def _cleaned(what: str, text: str) -> str:
 
 
 def _in_utf8(data: bytes, encoding: str) -> bytes:
-    """As git re-encodes it: left alone where the encoding is unknown or the bytes do not fit it."""
+    """As git re-encodes it: left alone where the encoding is unknown or the bytes do not fit it.
+
+    So is what would gain a line or a NUL: an author becomes a line of a new commit.
+    """
     if not encoding or encoding.lower() in {"utf-8", "utf8"}:
         return data
     try:
-        return codecs.decode(data, encoding).encode()
-    except (LookupError, UnicodeError, TypeError, AttributeError, ValueError):
+        recoded = data if codecs.lookup(encoding).name in _NO_CHARSETS else data.decode(encoding).encode()
+    except (LookupError, ValueError):
         return data
+    is_same_shape = all(recoded.count(mark) == data.count(mark) for mark in (b"\n", b"\0"))
+    return recoded if is_same_shape else data

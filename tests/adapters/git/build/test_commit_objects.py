@@ -77,6 +77,23 @@ def test_a_commit_reads_back_and_a_foreign_encoding_becomes_utf8() -> None:
         assert parse_commit(TREE, foreign).message == wanted
 
 
+@pytest.mark.parametrize(
+    ("encoding", "text"),
+    [
+        ("zlib", b"no stream"),
+        ("bz2", b"no stream"),
+        ("punycode", b"Gre-6ka8i"),
+        ("unicode_escape", b"\\x41"),
+        ("utf-7", b"Ada+AAo-parent"),
+    ],
+)
+def test_an_encoding_that_is_none_or_would_add_a_line_changes_nothing(encoding: str, text: bytes) -> None:
+    facts = parse_commit(
+        TREE, b"tree %b\nauthor %b\nencoding %b\n\n%b" % (TREE.encode(), text, encoding.encode(), text)
+    )
+    assert (facts.author, facts.message) == (text, text)
+
+
 @given(st.binary(max_size=300))
 def test_senseless_commits_and_merges_are_damage_and_nothing_else(data: bytes) -> None:
     for parse in (lambda: parse_commit(TREE, data), lambda: parse_merge(data)):
