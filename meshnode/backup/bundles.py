@@ -7,14 +7,11 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import AsyncIterator, Mapping
-from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import HEAD, RefName, RefValue, symbolic
 from meshnode.core.refs import digest_of
-
-HEADER_BYTES_MAX: Final = 64 << 20
-"""Longest header of a bundle, about 600,000 references."""
+from meshnode.wire.bundle import HEADER_BYTES_MAX
 
 
 class BundleTap:

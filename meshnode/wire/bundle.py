@@ -22,8 +22,8 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.default_branch import find_default_branch
 from meshnode.core.left_out import briefly, detached_head
 
-HEADER_BYTES_MAX: Final = 32 << 20
-"""Longest header of a bundle, about 300,000 references."""
+HEADER_BYTES_MAX: Final = 64 << 20
+"""Longest header of a bundle, about 600,000 references."""
 _LINE_BYTES: Final = 64
 _OF_A_CLONE: Final = re.compile(r"main-worktree/|worktrees/|[A-Z_]+_HEAD\Z")
 """What git keeps beside `refs/`: `--all` brings the HEADs of the other working trees."""
