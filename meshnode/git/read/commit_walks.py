@@ -20,6 +20,7 @@ from meshnode.base.ids import ObjectId, parse_object_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.process.failure import blaming_expression
 from meshnode.git.process.queries import Queries
+from meshnode.git.read.letters import locale_for
 from meshnode.git.read.recent_log import walk_recent
 from meshnode.ports import Objects, Selection, WalkOrder
 
@@ -78,7 +79,11 @@ class GitCommitWalks:
         options = ["--count", *([f"--max-count={limit}"] if limit else [])]
         with blaming_expression(has_one=selection.is_extended):
             done = await self._queries.run(
-                key, _arguments(selection, options), what="count commits", deadline_ms=WALK_MS
+                key,
+                _arguments(selection, options),
+                what="count commits",
+                deadline_ms=WALK_MS,
+                environment=_locale(selection),
             )
         return int(done.stdout)
 
@@ -87,7 +92,13 @@ class GitCommitWalks:
     ) -> AsyncGenerator[list[ObjectId], None]:
         """What git lists, in portions."""
         rest = b""
-        chunks = self._queries.stream(key, _arguments(selection, options), what="list commits", deadline_ms=WALK_MS)
+        chunks = self._queries.stream(
+            key,
+            _arguments(selection, options),
+            what="list commits",
+            deadline_ms=WALK_MS,
+            environment=_locale(selection),
+        )
         with blaming_expression(has_one=selection.is_extended):
             async with aclosing(chunks):
                 async for chunk in chunks:
@@ -130,6 +141,11 @@ def _arguments(selection: Selection, options: list[str]) -> list[str]:
     arguments += [*_patterns(selection), *selection.include]
     arguments += [f"^{oid}" for oid in selection.exclude]
     return [*arguments, "--", *(os.fsdecode(path) for path in selection.paths)]
+
+
+def _locale(selection: Selection) -> dict[str, str]:
+    patterns = [text.encode() for text in (*selection.messages, selection.author, selection.committer)]
+    return locale_for(patterns, ignore_case=selection.ignore_case, is_expression=selection.is_extended)
 
 
 def _patterns(selection: Selection) -> list[str]:

@@ -23,6 +23,7 @@ from meshnode.git.process.failure import blaming_expression
 from meshnode.git.process.queries import FROM_OBJECTS_ALONE, Queries
 from meshnode.git.read.bundled_objects import BundledObjects
 from meshnode.git.read.grep_output import GrepOutput
+from meshnode.git.read.letters import locale_for
 from meshnode.git.read.lone_pack import open_lone_pack, read_pack
 from meshnode.ports import ArchiveFormat, ContentMatch, ContentSearch, ObjectCounts, TreeFile
 
@@ -115,7 +116,13 @@ class GitContents:
             args.append(f"--max-count={search.limit_per_file}")
         args += ["-e", os.fsdecode(search.pattern), tree, "--", *_literal(search.paths)]
         chunks = self._queries.stream(
-            key, args, what="search", deadline_ms=SEARCH_MS, expected=(0, _NO_MATCH), config=("grep.threads=1",)
+            key,
+            args,
+            what="search",
+            deadline_ms=SEARCH_MS,
+            expected=(0, _NO_MATCH),
+            config=("grep.threads=1",),
+            environment=locale_for([search.pattern], ignore_case=search.ignore_case, is_expression=search.is_regex),
         )
         output = GrepOutput(tree)
         with blaming_expression(has_one=search.is_regex):

@@ -11,6 +11,7 @@ from meshnode.base.errors import Corrupt, InvalidRequest, NotFound, TooLarge
 from meshnode.base.ids import ObjectId
 from meshnode.base.iterators import closing
 from meshnode.base.paths import TreePath, parse_tree_path, shown
+from meshnode.base.texts import plain_text
 from meshnode.git.read.commit_sources import CommitSources
 from meshnode.git.read.recent_changes import unchanged_before
 from meshnode.ports import BlameHunk, BlameOptions, ObjectKind, Objects, TreeAhead, TreeEntry
@@ -152,7 +153,7 @@ class BlameAnswers:
         (raw,) = await self._sources.objects.read(read.key, [entry.oid], bytes_max=IGNORE_FILE_BYTES_MAX)
         if raw is None:
             raise Corrupt("a file's object is missing", oid=entry.oid)
-        lines = (_COMMENT.sub(b"", line).strip() for line in raw.data.split(b"\n"))
+        lines = (_COMMENT.sub(b"", line).strip().lower() for line in plain_text(raw.data).split(b"\n"))
         listed = [line.decode("ascii", errors="replace") for line in lines if line]
         wrong = next(
             (oid for oid in listed if len(oid) != len(commit) or not set(oid) <= set("0123456789abcdef")), None

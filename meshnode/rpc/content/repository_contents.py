@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import fnmatch
 import re
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Any, Final, Protocol
 
 from meshnode.base.background import compute, in_background
@@ -18,6 +18,7 @@ from meshnode.base.paths import TreePath, name_in, parse_tree_path, shown
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey
 from meshnode.git.read.contents import GitContents
+from meshnode.git.read.letters import as_letters
 from meshnode.git.read.trees import GitTrees
 from meshnode.ports import ArchiveFormat, ContentSearch, ObjectInfo, ObjectKind, Objects, RefsSnapshot
 from meshnode.rpc.content.languages import count_languages
@@ -265,7 +266,7 @@ class RepositoryContents:
     async def _search_files(self, request: pb.SearchFilesRequest, _: Call) -> AsyncIterator[Answer]:
         limit = page_size_of(request.limit, default=1_000, largest=50_000)
         _check_pattern(request.pattern)
-        expression = _path_expression(request)
+        is_wanted = _path_test(request)
         async with self.object_reads.open(request.name, request.consistency) as read:
             tree = await read.resolve(request.revision, ObjectKind.TREE)
             files = self.contents.files(read.key, tree.oid)
@@ -273,7 +274,7 @@ class RepositoryContents:
             count = 0
             async with closing(files):
                 async for file in files:
-                    if expression.search(file.path) is None:
+                    if not is_wanted(file.path):
                         continue
                     count += 1
                     if count > limit:
@@ -323,14 +324,18 @@ def _check_pattern(pattern: bytes) -> None:
         )
 
 
-def _path_expression(request: pb.SearchFilesRequest) -> re.Pattern[bytes]:
-    flags = re.IGNORECASE | re.DOTALL if request.ignore_case else re.DOTALL
-    if not request.is_glob:
-        return re.compile(re.escape(request.pattern), flags)
-    if request.pattern.count(b"*") > 16:
+def _path_test(request: pb.SearchFilesRequest) -> Callable[[bytes], object]:
+    """What tells whether a path matches: by letters where the pattern has more than ASCII, else by bytes."""
+    if request.is_glob and request.pattern.count(b"*") > 16:
         raise InvalidRequest("too many stars in a pattern", stars_max=16)
-    translated = fnmatch.translate(re.sub(rb"\*+", b"*", request.pattern).decode("latin-1"))
-    return re.compile(rb"\A" + translated.encode("latin-1"), flags)
+    letters = as_letters(request.pattern)
+    text = letters or request.pattern.decode("latin-1")
+    source = r"\A" + fnmatch.translate(re.sub(r"\*+", "*", text)) if request.is_glob else re.escape(text)
+    flags = re.IGNORECASE | re.DOTALL if request.ignore_case else re.DOTALL
+    if letters is None:
+        return re.compile(source.encode("latin-1"), flags).search
+    expression = re.compile(source, flags)
+    return lambda path: expression.search(path.decode(errors="surrogateescape"))
 
 
 def _selected(snapshot: RefsSnapshot, wanted: Sequence[str]) -> list[tuple[RefName, ObjectId]]:
