@@ -10,6 +10,7 @@ Source: git-mailsplit(1), git-mailinfo(1), git-apply(1), git's builtin/am.c and 
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
@@ -50,7 +51,7 @@ class GitPatches:
             file: BinaryIO = box.open("wb")
         try:
             size = 0
-            async for piece in mailbox:
+            async for piece in _without_mark(mailbox):
                 size += len(piece)
                 if size > self.bytes_max:
                     raise Overloaded("the mailbox is too large", bytes_max=self.bytes_max)
@@ -101,7 +102,7 @@ class GitPatches:
             config=("i18n.commitEncoding=UTF-8",),
         )
         facts: dict[str, str] = {}
-        for line in done.stdout.decode("utf-8", "replace").splitlines():
+        for line in done.stdout.decode("utf-8", "replace").split("\n"):
             key, _, value = line.partition(": ")
             if key in _FACTS:
                 facts.setdefault(key, value)
@@ -165,6 +166,18 @@ class GitPatches:
             expected=_APPLIED,
             inside=empty,
         )
+
+
+async def _without_mark(mailbox: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """A mailbox without the byte order mark of an editor, behind which git finds no mails. Raises InvalidRequest."""
+    start = b""
+    while len(start) < len(codecs.BOM_UTF8) and (piece := await anext(mailbox, None)) is not None:
+        start += piece
+    if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        raise InvalidRequest("the mailbox is UTF-16, as PowerShell writes it; save it as UTF-8")
+    yield start.removeprefix(codecs.BOM_UTF8)
+    async for piece in mailbox:
+        yield piece
 
 
 def _refusal(patch: Patch, stderr: bytes) -> InvalidRequest:

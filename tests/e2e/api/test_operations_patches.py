@@ -87,6 +87,21 @@ def test_patches_are_the_commits_git_makes(pair: Pair) -> None:
     cluster.wait_quiet()
 
 
+def test_a_mailbox_that_was_saved_on_windows_gives_the_same_commit_or_names_its_encoding(pair: Pair) -> None:
+    _, api, name, clone = pair
+    clone.run("checkout", "--quiet", "--force", "conflict-a")
+    for number in range(2):
+        clone.write(f"new-{number}", b"one\ntwo\n")
+        clone.commit_all("Add\u2028more\n")
+    text = mailbox(clone, "-2").decode()
+    with pytest.raises(InvalidRequest, match="UTF-16"):
+        apply(api, name, text.encode("utf-16"))
+    apply(api, name, text.replace("\n", "\r\n").encode("utf-8-sig"))
+    clone.run("fetch", "--quiet", pair.cluster.url(1, name), A)
+    told = ["log", "-2", "--format=%T %an %s"]
+    assert clone.run(*told, "FETCH_HEAD") == clone.run(*told, "HEAD")
+
+
 def test_a_patch_that_does_not_fit_is_merged_or_told_of(pair: Pair) -> None:
     cluster, api, name, clone = pair
     lines = (clone.path / "src/numbers.txt").read_bytes()
