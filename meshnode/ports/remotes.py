@@ -21,6 +21,8 @@ class RemoteRepository:
     default_branch: RefName | None
     left_out: tuple[str, ...] = ()
     """References that no repository can have from outside, in words."""
+    capabilities: tuple[str, ...] = ()
+    """Their names; a fetch may ask for no others."""
 
 
 class Remotes(Protocol):
@@ -39,5 +41,5 @@ class Remotes(Protocol):
     def fetch(
         self, remote: RemoteRepository, wants: Collection[ObjectId], haves: Collection[ObjectId]
     ) -> AsyncGenerator[bytes, None]:
-        """A pack of all that `wants`, at least one, lead to and `haves` do not; the caller closes it. Raises as `look`."""
+        """A pack of all that `wants`, at least one, lead to and `haves` do not, perhaps with deltas on the latter; the caller closes it. Raises as `look`."""
         ...

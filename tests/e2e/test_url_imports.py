@@ -47,8 +47,11 @@ def test_a_mirror_follows_until_it_is_detached(importing: Cluster, work: Path) -
     importing.meshnode("repo", "import", "--mirror", url, "over/mirror")
     git("push", "--quiet", url, "main:topic", cwd=work)
     wait_until(lambda: list_refs(mirror) == list_refs(url), what="the mirror has the new branch")
-    git("commit", "--quiet", "--allow-empty", "--message", "later", cwd=work)
-    for tip in ("main", "main~1"):  # on, and back to what is there already
+    for count in (2_000, 2_001):
+        (work / "long").write_text("".join(f"{number}\n" for number in range(count)))
+        git("add", "long", cwd=work)
+        git("commit", "--quiet", "--message", "later", cwd=work)
+    for tip in ("main~1", "main", "main~1"):  # on, on by a delta, and back to what is there already
         git("push", "--quiet", "--force", url, f"{tip}:topic", cwd=work)
         wait_until(lambda: list_refs(mirror) == list_refs(url), what=f"the mirror follows to {tip}")
     refused = git("push", mirror, "main:mine", cwd=work, check=False)

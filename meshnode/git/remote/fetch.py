@@ -39,6 +39,9 @@ _ANSWER_BYTES_MAX: Final = 1 << 62
 """How large a pack may be is for `push.pack_bytes_max` to say, where it is taken in."""
 _NOTHING: Final = "capabilities^{}"
 _NEEDED: Final = "side-band-64k"
+_WELCOME: Final = ("thin-pack", "ofs-delta", "no-progress")
+_ACKNOWLEDGING: Final = ("multi_ack_detailed", "multi_ack")
+"""One request needs neither, but Azure DevOps refuses a client without; Dulwich one without thin packs."""
 _NOT_GIT: Final = "the other server does not answer as a Git server"
 
 
@@ -52,6 +55,7 @@ class Advertisement:
     default_branch: RefName | None = None
     left_out: tuple[str, ...] = ()
     """Names that no repository can have from outside, in words."""
+    capabilities: tuple[str, ...] = ()
 
 
 async def read_advertisement(chunks: AsyncIterator[bytes]) -> Advertisement:
@@ -106,14 +110,23 @@ def _parse_advertisement(lines: Sequence[bytes]) -> Advertisement:
             references, head=parse_ref_name(head_branch) if head_branch else None, at=head
         ),
         left_out=briefly([*left_out, *detached_head(references, head)]),
+        capabilities=tuple(text.partition("=")[0] for text in capabilities),
     )
 
 
 def format_request(
-    wants: Collection[ObjectId], haves: Collection[ObjectId], *, object_format: str, agent: str
+    wants: Collection[ObjectId],
+    haves: Collection[ObjectId],
+    *,
+    object_format: str,
+    offered: Collection[str],
+    agent: str,
 ) -> bytes:
-    """Ask for what `wants` lead to, less what `haves` lead to. At least one is wanted."""
-    requested = f"{_NEEDED} ofs-delta no-progress agent={agent}"
+    """Ask for what `wants` lead to, less what `haves` lead to. At least one is wanted. `offered`: the server's capabilities."""
+    acknowledging = [name for name in _ACKNOWLEDGING if name in offered][:1]
+    requested = " ".join([*acknowledging, _NEEDED, *(name for name in _WELCOME if name in offered)])
+    if "agent" in offered:
+        requested += f" agent={agent}"
     if object_format != "sha1":
         requested += f" object-format={object_format}"
     first, *others = sorted(wants)

@@ -47,6 +47,7 @@ class GitRemotes:
                         references=found.references,
                         default_branch=found.default_branch,
                         left_out=found.left_out,
+                        capabilities=found.capabilities,
                     )
             if not target.endswith(_ADVERTISEMENT):
                 raise RemoteUnavailable("the other server leads to something that is no repository")
@@ -65,7 +66,13 @@ class GitRemotes:
         }
         count = len(wants) + len(haves)
         body = await in_background(
-            count, format_request, wants, haves, object_format=remote.object_format, agent=self.web.agent
+            count,
+            format_request,
+            wants,
+            haves,
+            object_format=remote.object_format,
+            offered=remote.capabilities,
+            agent=self.web.agent,
         )
         async with self.web.ask("POST", target, headers, body) as response:
             _check(response, "result")

@@ -26,6 +26,8 @@ class GitServer:
     answers: dict[str, web.Response] = field(default_factory=dict)
     """What is answered once in place of git's own words, by method."""
     asked: list[str] = field(default_factory=list)
+    request: bytes = b""
+    """The body of the last one."""
     port: int = 0
 
     def url(self, name: str) -> str:
@@ -33,6 +35,7 @@ class GitServer:
 
     async def handle(self, request: web.Request) -> web.StreamResponse:
         self.asked.append(f"{request.method} {request.path}")
+        self.request = await request.read()
         if request.method in self.answers:
             return self.answers.pop(request.method)
         if request.path in self.leads_to:
@@ -49,7 +52,7 @@ class GitServer:
             "git", "upload-pack", "--stateless-rpc", *flags, str(repository),
             stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
         )  # fmt: skip
-        answer, _ = await process.communicate(await request.read())
+        answer, _ = await process.communicate(self.request)
         if is_advertisement:
             answer = b"001e# service=git-upload-pack\n0000" + answer
         kind = "advertisement" if is_advertisement else "result"

@@ -170,6 +170,31 @@ async def test_a_wrong_answer_is_told_as_the_other_servers_fault(tmp_path, answe
             await remotes().look(server.url("a.git"))
 
 
+@pytest.mark.parametrize(
+    ("offered", "asked"),
+    [
+        (
+            "multi_ack thin-pack side-band side-band-64k ofs-delta shallow no-progress multi_ack_detailed agent=git/2",
+            "multi_ack_detailed side-band-64k thin-pack ofs-delta no-progress agent=git/test",
+        ),
+        (" multi_ack thin-pack side-band-64k no-progress", "multi_ack side-band-64k thin-pack no-progress"),
+        ("side-band-64k", "side-band-64k"),
+    ],
+)
+async def test_a_fetch_asks_for_what_some_servers_demand_and_for_nothing_that_is_not_offered(tmp_path, offered, asked):
+    acks = format_packet(b"ACK %b common\n" % OID) + format_packet(b"ACK %b\n" % OID)
+    answers = {
+        "GET": advertised(format_packet(OID + b" refs/heads/main\0%b\n" % offered.encode()) + FLUSH),
+        "POST": Response(
+            body=acks + format_packet(b"\1PACK") + FLUSH, content_type="application/x-git-upload-pack-result"
+        ),
+    }
+    async with serving(GitServer(tmp_path, answers=answers)) as server:
+        found = await remotes().look(server.url("a.git"))
+        assert [data async for data in remotes().fetch(found, [OID.decode()], ())] == [b"PACK"]
+    assert server.request.startswith(format_packet(b"want %b %b\n" % (OID, asked.encode())))
+
+
 async def test_a_kind_of_ids_that_is_not_known_is_named(tmp_path):
     answer = advertised(format_packet(OID + b" refs/heads/main\0side-band-64k object-format=blake3\n") + FLUSH)
     async with serving(GitServer(tmp_path, answers={"GET": answer})) as server:
