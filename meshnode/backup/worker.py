@@ -26,6 +26,7 @@ from meshnode.auth.tokens import TokenSigner
 from meshnode.backup.create import BackupOptions, BackupRun
 from meshnode.backup.order import Answer, Order
 from meshnode.backup.pace import stand_back
+from meshnode.backup.process_end import ending_safely
 from meshnode.backup.prune import prune_backups
 from meshnode.backup.source import ClusterSource
 from meshnode.backup.storage import StorageFailed
@@ -111,4 +112,5 @@ async def main() -> None:
 
 if __name__ == "__main__":
     stand_back()
-    asyncio.run(main())
+    with ending_safely():
+        asyncio.run(main())

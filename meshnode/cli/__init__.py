@@ -2,6 +2,7 @@
 
 import signal
 
+from meshnode.backup.process_end import ending_safely
 from meshnode.cli.inherited import undo_inherited
 from meshnode.cli.root import cli
 
@@ -15,4 +16,5 @@ def main() -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:  # `nohup` has it ignored
             signal.signal(number, signal.default_int_handler)
-    cli(prog_name="meshnode")
+    with ending_safely():
+        cli(prog_name="meshnode")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import http.server
 import json
 import os
+import subprocess
+import sys
 import threading
 import urllib.request
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -187,6 +189,14 @@ async def test_a_bucket_that_does_not_answer_says_so(
         monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
     with pytest.raises(StorageFailed, match="the bucket failed"):
         await bucket("x").put("file", once(b"data"))
+
+
+def test_a_command_that_has_used_a_bucket_ends_before_the_interpreter_goes(bucket: Callable[[str], Storage]) -> None:
+    """Then a thread of the bucket's library aborts it now and then, as the script has it happen each time."""
+    script = "import atexit, os; from meshnode.cli import main; atexit.register(os.abort); main()"
+    command = [sys.executable, "-c", script, "backup", "list", bucket("ends").url]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, "there are no backups here" in done.stderr) == (7, True)
 
 
 def test_keys_come_from_the_usual_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
