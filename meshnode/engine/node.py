@@ -269,6 +269,7 @@ class NodeEngine:
             age=self.age,
             on_damaged=self._on_damaged,
             on_left=self._on_left,
+            on_held=self._on_held,
         )
         self.repairs = RepairQueue(
             site=self.site,
@@ -598,6 +599,9 @@ class NodeEngine:
 
     def _on_left(self) -> None:
         self.departure.look_again()
+
+    def _on_held(self, key: ReplicaKey) -> None:
+        self.sweeper.note_held(key)
 
     def _goes_by_positions(self) -> bool:
         return self.positions is not None and self.positions.trust.is_followed

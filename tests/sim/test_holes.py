@@ -21,6 +21,7 @@ from meshnode.base.errors import (
 from meshnode.base.ids import Generation, NodeId, ObjectId, RefName, RefValue, RepositoryId, RepositoryName, RoundId
 from meshnode.catalog.memory import CatalogCall, MemoryCatalog, Moment
 from meshnode.core.keys import PARTITIONS, RECORDS, name_key, partition_key, record_key
+from meshnode.core.nodes import NodeState
 from meshnode.core.record import RepositoryState
 from meshnode.core.refs import RefEdit, digest_after
 from meshnode.core.round import ReplicaKey, Round, WriteKind
@@ -464,7 +465,10 @@ def test_what_a_late_create_brings_back_of_a_deleted_repository_is_buried_and_no
     play(story)
 
 
-def test_a_create_that_comes_again_after_the_delete_is_buried_though_nothing_is_written_any_more() -> None:
+@pytest.mark.parametrize("meanwhile", [NodeState.AVAILABLE, NodeState.DISABLED])
+def test_a_create_that_comes_again_after_the_delete_is_buried_though_nothing_is_written_any_more(
+    meanwhile: NodeState,
+) -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
         await cluster.wait_until_consistent(NAME)
@@ -478,9 +482,13 @@ def test_a_create_that_comes_again_after_the_delete_is_buried_though_nothing_is_
         async def late() -> AsyncIterator[StageMessage]:
             yield StagePrepare(create)
 
-        participant = cluster.engine("n2").participant
+        participant, moves = cluster.engine("n2").participant, cluster.engine("n2").moves
+        await moves.set_state(NodeId("n2"), meanwhile)
+        await cluster.clock.sleep(SETTINGS.repair_sweep_ms)
         await participant.prepare(opening_of(create), late())
         await participant.commit(create.key, create.round_id, create.generation)
+        await cluster.clock.sleep(SETTINGS.repair_sweep_ms)
+        await moves.set_state(NodeId("n2"), NodeState.AVAILABLE)
         await cluster.clock.sleep(2 * SETTINGS.repair_sweep_ms)
         assert disk.replicas == {}
 

@@ -304,6 +304,27 @@ def test_a_damaged_one_is_replaced_and_no_record_hears_of_it() -> None:
     play(story)
 
 
+def test_one_found_damaged_while_its_node_is_disabled_is_filled_when_that_is_enabled() -> None:
+    """No record changes and nobody reads, so nothing asks for its repair a second time."""
+
+    async def story(cluster: MemoryCluster) -> None:
+        await want(cluster, None, "n4")
+        await until_copies(cluster, "n1", "n2", "n3", "n4")
+        key, disk = (await cluster.record(NAME)).key, cluster.nodes[N4].disk
+        await cluster.clock.sleep(2 * SETTINGS.repair_sweep_ms)  # the sweep is done with its filling
+        await cluster.engine("n1").moves.set_state(N4, NodeState.DISABLED)
+        await cluster.clock.sleep(1_000)
+        disk.replicas[key].problems.append("error: packfile is damaged")
+        assert (await cluster.engine("n4").damaged.take_out(key, "a test says so")).is_out
+        await cluster.clock.sleep(3 * SETTINGS.repair_sweep_ms)
+        assert key not in disk.replicas
+        await cluster.engine("n1").moves.set_state(N4, NodeState.AVAILABLE)
+        await cluster.clock.sleep(3 * SETTINGS.repair_sweep_ms)
+        assert key in disk.replicas
+
+    play(story)
+
+
 def test_one_that_leaves_and_returns_while_its_sweep_waits_is_filled_again() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await want(cluster, None, "n4")

@@ -85,8 +85,11 @@ class Repairer:
         age: CatalogAge,
         on_damaged: Callable[[ReplicaKey, str], None],
         on_left: Callable[[], None],
+        on_held: Callable[[ReplicaKey], None],
     ) -> None:
-        """`on_left` is told where this node is not in the replica's partition any more: a repair may have ended after that."""
+        """`on_left` is told where this node is not in the replica's partition any more: a repair may have ended after that.
+        `on_held` is told a replica whose repair is on hold: it has that asked for again afterwards.
+        """
         self._own = site.own
         self._catalog = site.catalog
         self._records = records
@@ -98,6 +101,7 @@ class Repairer:
         self._age = age
         self._on_damaged = on_damaged
         self._on_left = on_left
+        self._on_held = on_held
         self._meter = site.meter
 
     async def repair(self, key: ReplicaKey, reason: str, *, may_fetch: bool = True, may_wait: bool = False) -> bool:
@@ -110,7 +114,10 @@ class Repairer:
             if self._activity.is_damaged(key):
                 return False  # on its way out: it must neither rejoin nor be built upon
             at = await self._records.read(key)
-            if at.record is None or self._is_on_hold(at.partition):
+            if at.record is None:
+                return True
+            if self._is_on_hold(at.partition):
+                self._on_held(key)
                 return True
             self._note_listing(key, at.record, at.partition, reason)
             state = await self._settled_state(key, at, at.record)

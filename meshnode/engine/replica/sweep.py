@@ -114,6 +114,10 @@ class Sweeper:
         if partition is not None and self._site.own in partition.members:
             self._open[key.repository] = None
 
+    def note_held(self, key: ReplicaKey) -> None:
+        """A repair is on hold. Whoever asked for it does not ask again, and the record may never change."""
+        self._open.setdefault(key.repository, None)
+
     # ------------------------------------------------------------ what is to be looked at
 
     def restarted(self) -> None:
