@@ -1935,8 +1935,8 @@ class RepositoryService:
         """The same from a tar archive (plain, gzip, bzip2 or xz) of a bare repository.
 
         Objects, references and HEAD are taken, configuration and hooks are not. Of several repositories the one with
-        the shortest path is taken. INVALID_ARGUMENT: the archive is cut short or damaged, or a part of the repository
-        lies behind a symbolic link.
+        the shortest path is taken. INVALID_ARGUMENT: the archive ends inside a file or is damaged, or a part of the
+        repository lies behind a symbolic link.
         """
         return await self._caller.upload(
             _REPOSITORY_CREATE_FROM_ARCHIVE, requests, repository_pb2.CreateResponse, timeout_ms=timeout_ms

@@ -33,6 +33,7 @@ from meshnode.git.replica.tar_files import TarFiles, open_tar, too_much
 NAMES_BYTES_MAX: Final = 64 << 20
 """Of all references together, which the node gets to hold."""
 _CONFIG_BYTES_MAX: Final = 16 << 20
+NO_END_MARK: Final = "whatever followed, if the archive was cut off: it has no end mark"
 
 _WANTED: Final = re.compile(
     r"(?:HEAD|packed-refs|refs(?:/[^./][^/]*)+|objects/[0-9a-f]{2}/[0-9a-f]{38}(?:[0-9a-f]{24})?"
@@ -117,7 +118,7 @@ def extract(archive: Path, repository: Path, bytes_max: int) -> Archive:
         object_format=object_format,
         references=references,
         default_branch=find_default_branch(references, head=branch, at=at),
-        left_out=briefly([*left_out, *_hooks(files), *_settings(config)]),
+        left_out=briefly([*([] if tar.has_end_mark else [NO_END_MARK]), *left_out, *_hooks(files), *_settings(config)]),
         gap=next((advice for name, advice in _GAPS if any(map(name.match, files))), ""),
     )
 

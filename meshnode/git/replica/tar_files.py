@@ -54,6 +54,8 @@ class TarFiles:
     """By `plain_name`, but for those that lead out of it."""
     bytes_max: int
     """What it may unpack to. Links and files with holes may come to more."""
+    has_end_mark: bool
+    """Some programs write none, and tar takes that. An archive that was cut off between two files looks the same."""
 
     def content_of(self, member: tarfile.TarInfo) -> tarfile.TarInfo | None:
         """The file that a member is, or is a second name of; None for any other."""
@@ -80,8 +82,7 @@ def open_tar(path: Path) -> Iterator[TarFiles]:
             stream = _Bounded(held.enter_context(_unpacked(path)), bytes_max)
             tar = held.enter_context(tarfile.open(fileobj=cast("IO[bytes]", stream), mode="r:"))
             members = _list(tar)
-            _check_end(stream, tar.offset)
-            yield TarFiles(tar, members, bytes_max)
+            yield TarFiles(tar, members, bytes_max, _read_end(stream, tar.offset))
     except (tarfile.TarError, EOFError, OSError, ValueError, RecursionError, zlib.error, lzma.LZMAError) as error:
         if isinstance(error, OSError) and error.errno is not None:
             raise
@@ -123,13 +124,19 @@ def _list(tar: tarfile.TarFile) -> dict[str, tarfile.TarInfo]:
     return members
 
 
-def _check_end(stream: _Bounded, offset: int) -> None:
-    """Check that the list has ended at the mark for that, which is blocks of zeros, and the checksum behind it."""
+def _read_end(stream: _Bounded, offset: int) -> bool:
+    """Whether the list has ended at the mark for that, blocks of zeros, and not with the stream. Checks the checksum behind it.
+
+    Raises InvalidRequest where it has ended anywhere else.
+    """
+    if stream.tell() == offset and not stream.read(1):
+        return False
     end = stream.last if stream.tell() == offset + tarfile.BLOCKSIZE else b""
     if len(end) != tarfile.BLOCKSIZE or any(end + stream.read(tarfile.BLOCKSIZE)):
         raise InvalidRequest("the archive is cut short or damaged; send all of it again", offset=offset)
     while stream.read(PIECE_BYTES):
         pass
+    return True
 
 
 class _Bounded:

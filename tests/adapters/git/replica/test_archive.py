@@ -18,7 +18,7 @@ import pytest
 
 from meshnode.base.errors import Hindered, InvalidRequest, MeshError, Overloaded, TooLarge
 from meshnode.git.replica import archive_process
-from meshnode.git.replica.archive import Archive, extract
+from meshnode.git.replica.archive import NO_END_MARK, Archive, extract
 
 A, B = "a" * 40, "b" * 40
 REFERENCES = {"refs/heads/trunk": A, "refs/heads/topic": B, "refs/tags/v1": B}
@@ -123,13 +123,29 @@ def test_an_archive_that_unpacks_to_too_much_is_refused_before_anything_is_writt
 
 
 @pytest.mark.parametrize("mode", ["w", "w:gz", "w:bz2", "w:xz"])
-def test_an_archive_that_is_cut_short_never_gives_fewer_references(used: Path, mode: str) -> None:
+def test_an_archive_that_is_cut_short_never_gives_fewer_references_without_a_word(used: Path, mode: str) -> None:
     whole = tar_of(used, mode)
     end = len(whole.rstrip(b"\0")) if mode == "w" else len(whole) - 1
     for length in (*range(0, end, 128 if mode == "w" else 16), end):
-        with pytest.raises(InvalidRequest):
-            unpacked(used, whole[:length])
-    assert unpacked(used, whole).references == REFERENCES
+        try:
+            found = unpacked(used, whole[:length])
+        except InvalidRequest:
+            continue
+        assert (mode, length % 512, found.left_out[0]) == ("w", 0, NO_END_MARK)
+    found = unpacked(used, whole)
+    assert found.references == REFERENCES
+    assert NO_END_MARK not in found.left_out
+
+
+@pytest.mark.parametrize("compress", [bytes, gzip.compress])
+def test_an_archive_without_an_end_mark_is_taken_as_tar_takes_it(used: Path, compress) -> None:
+    whole = tar_of(used)
+    with tarfile.open(fileobj=io.BytesIO(whole)) as tar:
+        tar.getmembers()
+        end = tar.offset
+    found = unpacked(used, compress(whole[:end]))
+    assert found.references == REFERENCES
+    assert found.left_out[0] == NO_END_MARK
 
 
 @pytest.mark.parametrize("mode", ["w:gz", "w:bz2", "w:xz"])
