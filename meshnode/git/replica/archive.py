@@ -92,7 +92,9 @@ def extract(archive: Path, repository: Path, bytes_max: int) -> Archive:
         root, *others = _roots(tar.members)
         inside = {name.removeprefix(root): one for name, one in tar.members.items() if name.startswith(root)}
         files = {name: file for name, one in inside.items() if (file := tar.content_of(one)) is not None}
-        links = _links({name: one.linkname for name, one in inside.items() if name not in files and not one.isdir()})
+        links = _links(
+            {name: member.linkname for name, member in inside.items() if name not in files and not member.isdir()}
+        )
         wanted = {name: file for name, file in files.items() if _WANTED.match(name)}
         if sum(file.size for file in wanted.values()) > (bytes_max := min(bytes_max, tar.bytes_max)):
             raise too_much(bytes_max)
@@ -129,7 +131,7 @@ def _roots(members: Mapping[str, tarfile.TarInfo]) -> list[str]:
     An empty repository has directories and no files in them.
     """
     parts = {(name[: found.start()], found[0]) for name in members for found in _INSIDE.finditer(name)}
-    heads = [name for name, one in members.items() if name.rpartition("/")[2] == HEAD and not one.isdir()]
+    heads = [name for name, member in members.items() if name.rpartition("/")[2] == HEAD and not member.isdir()]
     beside = {root for root, _ in parts}
     roots = [root for head in sorted(heads, key=len) if (root := head.removesuffix(HEAD)) in beside]
     if not roots:

@@ -59,8 +59,9 @@ class TarFiles:
 
     def content_of(self, member: tarfile.TarInfo) -> tarfile.TarInfo | None:
         """The file that a member is, or is a second name of; None for any other."""
-        found = self.members.get(plain_name(member.linkname)) if member.islnk() else member
-        return found if found is not None and found.isfile() else None
+        if member.islnk():
+            member = self.members.get(plain_name(member.linkname), member)
+        return member if member.isfile() else None
 
     def read(self, file: tarfile.TarInfo) -> Iterator[bytes]:
         """A file's bytes. One that lies before the last that was read has the archive unpacked from its beginning."""
