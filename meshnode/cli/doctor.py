@@ -17,7 +17,6 @@ from typing import Final
 
 import click
 
-from meshnode.auth.keys import load_private_key
 from meshnode.auth.proxies import proxy_advice
 from meshnode.base.errors import MeshError
 from meshnode.base.ids import NodeId
@@ -40,8 +39,8 @@ from meshnode.cli.checks import (
 )
 from meshnode.cli.client import ClusterClient, run_client
 from meshnode.cli.cluster_checks import check_cluster
-from meshnode.cli.find_node import local_endpoints
-from meshnode.cli.layout import OPERATOR, ClusterFile, Layout, read_cluster_file
+from meshnode.cli.find_node import local_target
+from meshnode.cli.layout import ClusterFile, Layout, read_cluster_file
 from meshnode.cli.outcome import ExitCode
 from meshnode.cli.output import print_json, print_note, print_table
 from meshnode.cli.position_checks import check_positions
@@ -182,13 +181,7 @@ def _check_peers(content: CatalogContent, left_out: set[NodeId], skew_ms: int) -
 def _check_calls(layout: Layout, cluster: ClusterFile, left_out: set[NodeId]) -> Iterator[Check]:
     """A signed call to each node that runs; needs the operator's key."""
     try:
-        target = Target(
-            endpoints=local_endpoints(layout, cluster),
-            key=load_private_key(layout.operator_key),
-            application=OPERATOR,
-            cluster_id=cluster.cluster_id,
-            is_verbose=False,
-        )
+        target = local_target(layout, cluster)
     except MeshError:
         return  # told by the checks of keys and settings
     is_answered = False

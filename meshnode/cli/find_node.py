@@ -12,6 +12,7 @@ trust on first use, and one whose key was replaced since is found under its new 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 from meshnode.auth.keys import load_private_key
@@ -72,8 +73,8 @@ def list_endpoints(target: Target) -> tuple[Endpoint, ...]:
         return target.endpoints
 
 
-def local_endpoints(layout: Layout, cluster: ClusterFile) -> tuple[Endpoint, ...]:
-    """`list_endpoints` by the word of the nodes that `cluster.json` names. Raises InvalidRequest."""
+def local_target(layout: Layout, cluster: ClusterFile) -> Target:
+    """The operator's, with `list_endpoints` by the word of the nodes that `cluster.json` names. Raises InvalidRequest."""
     pinned = Target(
         endpoints=pinned_endpoints(layout, cluster),
         key=load_private_key(layout.operator_key),
@@ -82,7 +83,7 @@ def local_endpoints(layout: Layout, cluster: ClusterFile) -> tuple[Endpoint, ...
         is_verbose=False,
         layout=layout,
     )
-    return list_endpoints(pinned)
+    return replace(pinned, endpoints=list_endpoints(pinned))
 
 
 def _endpoint(listed: cluster_pb2.Node, pinned: Endpoint | None, first: Endpoint) -> Endpoint | None:

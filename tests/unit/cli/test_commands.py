@@ -29,7 +29,7 @@ from meshnode.base.errors import (
     RepositoryNotFound,
 )
 from meshnode.cli.blueprint import make_cluster_files, plan_local_cluster
-from meshnode.cli.find_node import local_endpoints
+from meshnode.cli.find_node import local_target
 from meshnode.cli.layout import ClusterFile, Layout, read_cluster_file, require_cluster_file, write_cluster_file
 from meshnode.cli.repository_import import read_list
 from meshnode.config import ConfigError
@@ -1317,10 +1317,10 @@ def test_every_node_is_asked_that_the_cluster_has_now_and_no_other(scene: Scene)
     assert [one["node"] for one in shown["nodes"]] == ["n1", "n3"]
     assert not scene.nodes[1].asked(CLUSTER + "GetSettings")
     cluster = require_cluster_file(scene.layout)
-    assert [one.node for one in local_endpoints(scene.layout, cluster)] == ["n1", "n3"]
+    assert [one.node for one in local_target(scene.layout, cluster).endpoints] == ["n1", "n3"]
     for scripted in scene.nodes:
         scripted.is_unsigned = True
-    assert [one.node for one in local_endpoints(scene.layout, cluster)] == ["n1", "n2"], "nobody else to go by"
+    assert [one.node for one in local_target(scene.layout, cluster).endpoints] == ["n1", "n2"], "nobody else to go by"
 
 
 def test_refresh_writes_nothing_where_there_is_nothing_to_believe(scene: Scene) -> None:

@@ -13,7 +13,7 @@ from meshnode.base.errors import CatalogUnavailable
 from meshnode.cli.blueprint import make_cluster_files, plan_local_cluster
 from meshnode.cli.checks import Check, Status
 from meshnode.cli.cluster_checks import FEW, check_cluster
-from meshnode.cli.find_node import local_endpoints
+from meshnode.cli.find_node import local_target
 from meshnode.cli.layout import OPERATOR, Layout
 from meshnode.cli.target import Target
 from meshnode.cli.unhealthy import METHOD
@@ -91,13 +91,7 @@ def served(tmp_path_factory: pytest.TempPathFactory, keys: KeyShelf) -> Iterator
         ScriptedNode(one.node, load_private_key(layout.key_file(one.node)), address=one.grpc) for one in cluster.nodes
     ]
     application = Application(application=OPERATOR, role=Role.ADMINISTRATOR, public_keys=(operator.public_pem,))
-    target = Target(
-        endpoints=local_endpoints(layout, cluster),
-        key=operator,
-        application=OPERATOR,
-        cluster_id=cluster.cluster_id,
-        is_verbose=False,
-    )
+    target = local_target(layout, cluster)
     with ScriptedCluster(nodes, [application], cluster.cluster_id):
         yield Scene(layout, *nodes, target)
 
