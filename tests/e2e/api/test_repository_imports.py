@@ -95,6 +95,19 @@ def test_archive_becomes_a_repository(api: Api, cluster: Cluster, name: str, his
     check_whole(cluster, f"{name}/bz2", history, tmp_path / "clone")
 
 
+def test_archive_without_an_end_mark_comes_whole_and_one_cut_inside_a_file_not_at_all(
+    api: Api, cluster: Cluster, name: str, history: Path, tmp_path: Path
+) -> None:
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        tar.add(history, arcname="x.git")
+        unmarked = packed.getvalue()
+    with pytest.raises(InvalidRequest, match="damaged"):
+        from_archive(api, unmarked[:-1], name=name)
+    assert "no end mark" in from_archive(api, unmarked, name=name).left_out[0]
+    check_whole(cluster, name, history, tmp_path / "clone")
+
+
 def test_default_branch_is_the_callers_then_the_sources(api: Api, cluster: Cluster, name: str, tmp_path: Path) -> None:
     source = make_oddities(tmp_path / "source.git")
     git("symbolic-ref", "HEAD", "refs/heads/octopus", cwd=source)
