@@ -4,35 +4,34 @@
     HEAD.lock, refs/heads/main.lock, ...    nobody moves what there is: git, libgit2 and JGit create this file first, or fail
     refs/ and folders below, read-only      nobody but root adds a reference; what root adds is found (`find_late`)
 
-A lock is a symbolic link that leads nowhere and says whose it is: it is there or not, a crash leaves no half of it, and ours can be told
-from those of others. Taking and giving back may be repeated after an interruption at any point.
+Forges keep a reference for each pull request or change, packed, and its lock would need a folder too. Where those are many, the
+read-only folders alone hold them, and what root moves is found like what it adds.
 
-Source: gitrepository-layout(5), lockfile.h; open(2) "O_EXCL" for links.
+Taking and giving back may be repeated after an interruption at any point. What a lock is: `locks.py`.
 """
 
 from __future__ import annotations
 
-import errno
 import os
 import stat
-import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import Overloaded
 from meshnode.base.ids import HEAD, RefName, RefValue, symbolic_target
 from meshnode.git.disk.files import sync_directory, write_file
-from meshnode.sidecar.foreign.refs import EITHER_FORMAT, read_files
+from meshnode.sidecar.foreign.locks import Locks, is_ours
+from meshnode.sidecar.foreign.refs import EITHER_FORMAT, loose_names, read_files
 
-OURS: Final = "meshnode:moved-to-a-cluster"
 LEFT_BEHIND: Final = (
     "this is the old place of a repository that has moved, under another name or by a sidecar with another --data"
 )
 WAIT_S: Final = 0.3
 """How long locks of others are waited for: whoever moves a reference holds them for milliseconds."""
-_PAUSE_S: Final = 0.005
+OTHERS_MAX: Final = 1_000
+"""References beside branches and tags up to which packed ones get locks too: pushes wait 0.3 ms for each."""
+_BY_PEOPLE: Final = ("refs/heads/", "refs/tags/")
 _PASSES_MAX: Final = 20
 _LOCAL: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "jfs", "tmpfs", "overlay"})
 _WRITE: Final = stat.S_IWUSR | stat.S_IWGRP | stat.S_IWOTH
@@ -41,7 +40,7 @@ _READ_WRITE: Final = _WRITE | stat.S_IRUSR | stat.S_IRGRP | stat.S_IROTH
 
 def folder_modes(git_dir: Path) -> dict[str, int]:
     """The permissions of all folders of references, by path in the repository; to be known before `take_hold`."""
-    return {str(path.relative_to(git_dir)): stat.S_IMODE(path.stat().st_mode) for path in _folders(git_dir / "refs")}
+    return {str(path.relative_to(git_dir)): _mode_of(path) for path in _folders(git_dir / "refs")}
 
 
 def take_hold(git_dir: Path, object_format: str, *, wait_s: float = WAIT_S) -> None:
@@ -51,22 +50,22 @@ def take_hold(git_dir: Path, object_format: str, *, wait_s: float = WAIT_S) -> N
         Overloaded: others hold some for too long (field `lock`); nothing is held then.
     """
     try:
-        deadline = time.monotonic() + wait_s
-        _lock(git_dir / "packed-refs", deadline)
-        _lock(git_dir / HEAD, deadline)
-        held: set[str] = {HEAD}
+        locks = Locks(git_dir, wait_s)
+        locks.take("packed-refs")
+        locks.take(HEAD)
+        held: set[RefName] = set()
+        new = _worth_a_lock(git_dir, read_files(git_dir, object_format).refs.keys() - {HEAD}) | loose_names(git_dir)
         for _ in range(_PASSES_MAX):
-            new = read_files(git_dir, object_format).refs.keys() - held
             if not new:
                 break
             for name in new:
-                path = git_dir / name
-                path.parent.mkdir(parents=True, exist_ok=True)  # of a packed reference it may be gone
-                _lock(path, deadline)
+                locks.take(name)
             held |= new
+            new = loose_names(git_dir) - held  # nobody packs any more
+        for folder in _folders(git_dir / "refs"):
+            _set_mode(folder, _mode_of(folder) & ~_WRITE)
         for folder in _folders(git_dir / "refs"):
             sync_directory(folder)
-            _set_mode(folder, stat.S_IMODE(folder.stat().st_mode) & ~_WRITE)
         sync_directory(git_dir)
     except BaseException:
         give_back(git_dir, {})
@@ -81,7 +80,7 @@ def give_back(git_dir: Path, modes: Mapping[str, int]) -> None:
     for folder in _folders(git_dir / "refs"):
         place = folder.relative_to(git_dir)
         known = next((modes[str(one)] for one in (place, *place.parents) if str(one) in modes), None)
-        mode = stat.S_IMODE(folder.stat().st_mode) | stat.S_IWUSR if known is None else known
+        mode = _mode_of(folder) | stat.S_IWUSR if known is None else known
         _set_mode(folder, mode)
         for entry in list(os.scandir(folder)):
             if entry.name.endswith(".lock"):
@@ -100,7 +99,7 @@ def sync_given_back(git_dir: Path) -> None:
 
 def is_held(git_dir: Path) -> bool:
     """Whether a repository is held, or was being held or given back when that was interrupted."""
-    return _is_ours(git_dir / "packed-refs.lock")
+    return is_ours(git_dir / "packed-refs.lock")
 
 
 def write_held(git_dir: Path, refs: Mapping[RefName, RefValue], changed: Collection[RefName]) -> None:
@@ -113,7 +112,7 @@ def write_held(git_dir: Path, refs: Mapping[RefName, RefValue], changed: Collect
     lines = [f"{value} {name}\n" for name, value in direct]
     _replace(git_dir / "packed-refs", os.fsencode("".join(["# pack-refs with: sorted \n", *lines])))
     for folder in _folders(git_dir / "refs"):
-        _set_mode(folder, stat.S_IMODE(folder.stat().st_mode) | stat.S_IWUSR)
+        _set_mode(folder, _mode_of(folder) | stat.S_IWUSR)
     for name in changed:
         if name != HEAD:
             with suppress(FileNotFoundError, NotADirectoryError, IsADirectoryError):  # `a/b` may follow `a`, or `a` it
@@ -137,9 +136,9 @@ def is_on_this_machine(path: Path) -> bool:
 
 
 def find_late(git_dir: Path) -> list[str]:
-    """References that came after a repository was held: they have no lock of ours."""
-    names = read_files(git_dir, EITHER_FORMAT).refs
-    return sorted(name for name in names if not _is_ours(git_dir / f"{name}.lock"))
+    """References that were written after a repository was held: they have no lock of ours, and nobody packs them while it is."""
+    names = loose_names(git_dir) if is_held(git_dir) else read_files(git_dir, EITHER_FORMAT).refs
+    return sorted(name for name in names if not is_ours(f"{git_dir}/{name}.lock"))
 
 
 def _replace(path: Path, data: bytes) -> None:
@@ -150,48 +149,34 @@ def _replace(path: Path, data: bytes) -> None:
     sync_directory(path.parent)
 
 
-def _lock(path: Path, deadline: float) -> None:
-    lock = path.with_name(f"{path.name}.lock")
-    while True:
-        try:
-            lock.symlink_to(OURS)
-        except FileExistsError:
-            if _is_ours(lock):
-                return
-            if time.monotonic() > deadline:
-                raise Overloaded(
-                    "another program holds a lock; if none is at work, it was left by a crash: remove it",
-                    lock=f"{path.name}.lock",
-                ) from None
-            time.sleep(_PAUSE_S)
-        else:
-            return
+def _worth_a_lock(git_dir: Path, names: set[RefName]) -> set[RefName]:
+    """All of them; of very many the branches and tags, if folders can be made read-only."""
+    by_people = {name for name in names if name.startswith(_BY_PEOPLE)}
+    if len(names) - len(by_people) <= OTHERS_MAX:
+        return names
+    return by_people if all(_set_mode(one, _mode_of(one)) for one in _folders(git_dir / "refs")) else names
 
 
 def _unlock(lock: Path) -> None:
-    if _is_ours(lock):
+    if is_ours(lock):
         lock.unlink(missing_ok=True)
 
 
-def _is_ours(lock: Path) -> bool:
-    try:
-        return str(lock.readlink()) == OURS
-    except OSError as error:
-        if error.errno not in {errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EINVAL}:  # none, or a file
-            raise
-        return False
+def _mode_of(folder: Path) -> int:
+    return stat.S_IMODE(folder.stat().st_mode)
 
 
 def _folders(refs: Path) -> Iterator[Path]:
     """A folder and those below it, itself first."""
     yield refs
     for entry in list(os.scandir(refs)):
-        if entry.is_dir(follow_symlinks=False):
+        if entry.is_dir():
             yield from _folders(refs / entry.name)
 
 
-def _set_mode(path: Path, mode: int) -> None:
+def _set_mode(path: Path, mode: int) -> bool:
     try:
         path.chmod(mode)
     except PermissionError:
-        return  # another owner's: the locks hold all the same
+        return False  # another owner's: the locks hold all the same
+    return True

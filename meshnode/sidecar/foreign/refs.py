@@ -131,6 +131,11 @@ async def read_by_git(commands: GitCommands, view: View) -> FoundRefs:
     return found
 
 
+def loose_names(git_dir: Path) -> set[RefName]:
+    """The names of the files that may be references, `HEAD` aside."""
+    return {name for name, _ in _loose(git_dir / "refs", "refs") if not _objection(name)}
+
+
 def _objection(name: str) -> str:
     """Why git would not show a reference of that name, "" where it would."""
     try:

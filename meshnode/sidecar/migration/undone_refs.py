@@ -39,7 +39,7 @@ def _write(view: View, there: Mapping[RefName, RefValue], found: FoundRefs, late
     brought, names = content_of(found).refs, sorted(there)
     wanted = dict(there)
     for name, value in found.refs.items():
-        if name not in brought:
+        if name not in brought or name.startswith(DISPLACED):  # the latter by an interrupted attempt, perhaps
             wanted.setdefault(name, value)
         elif name in late and name != HEAD:
             is_displaced = there.get(name, value) != value or find_directory_conflict(there, names, name)

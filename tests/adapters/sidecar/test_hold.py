@@ -8,11 +8,13 @@ import os
 from pathlib import Path
 from unittest.mock import patch
 
+import pygit2
 import pytest
 
 from meshnode.base.errors import Overloaded
 from meshnode.base.ids import HEAD
 from meshnode.sidecar.foreign.hold import (
+    OTHERS_MAX,
     find_late,
     folder_modes,
     give_back,
@@ -21,6 +23,7 @@ from meshnode.sidecar.foreign.hold import (
     take_hold,
     write_held,
 )
+from meshnode.sidecar.foreign.locks import Locks
 from meshnode.sidecar.foreign.refs import read_files
 from meshnode.sidecar.migration.gate import WriteGate
 from tests.adapters.sidecar.foreign import commit, git, make_bare
@@ -51,6 +54,99 @@ def test_git_changes_nothing_that_is_held_and_everything_afterwards(tmp_path):
     assert folder_modes(bare) == {**modes, "refs/heads/packed": modes["refs/heads"]}
     git("branch", "-D", "packed/deep", cwd=bare)
     commit(bare, "main", "goes on")
+
+
+def with_pull_requests(path, count):
+    """All but the last are packed, as a branch is, and git has removed their folders."""
+    bare = make_bare(path, commits=2)
+    tip = git("rev-parse", "main", cwd=bare)
+    names = ["refs/heads/packed/deep", *(f"refs/pull/{number}/head" for number in range(1, count))]
+    (bare / "packed-refs").write_text("".join(f"{tip} {name}\n" for name in sorted(names)))
+    git("update-ref", "refs/pull/last/head", tip, cwd=bare)
+    return bare
+
+
+def as_if_root_wrote(bare):
+    for folder in folder_modes(bare):
+        (bare / folder).chmod(0o755)
+
+
+def test_very_many_pull_requests_are_held_without_a_lock_or_a_folder_each(tmp_path):
+    bare = with_pull_requests(tmp_path / "a.git", OTHERS_MAX + 1)
+    before, modes = set(bare.rglob("refs/**/*")), folder_modes(bare)
+    take_hold(bare, "sha1")
+    added = set(bare.rglob("refs/**/*")) - before
+    assert {str(path.relative_to(bare / "refs")) for path in added} == {
+        *("heads/main.lock", "heads/packed", "heads/packed/deep.lock", "pull/last/head.lock")
+    }
+    assert len({path.lstat().st_ino for path in added if path.is_symlink()}) == 1
+    assert not any(mode & 0o222 for mode in folder_modes(bare).values())
+    assert find_late(bare) == []
+    as_if_root_wrote(bare)
+    git("update-ref", "refs/pull/7/head", "main~1", cwd=bare)
+    assert find_late(bare) == ["refs/pull/7/head"]
+    give_back(bare, modes)
+    assert not list(bare.rglob("*.lock"))
+
+
+def test_where_folders_are_another_owners_each_of_very_many_has_its_lock(tmp_path):
+    bare = with_pull_requests(tmp_path / "a.git", OTHERS_MAX + 1)
+    with patch.object(Path, "chmod", side_effect=PermissionError):
+        take_hold(bare, "sha1")
+    assert "nable to" in git("update-ref", "refs/pull/7/head", "main~1", cwd=bare, check=False)
+
+
+@pytest.mark.parametrize("name", ["refs/heads/packed/deep", "refs/pull/1/head", "refs/pull/last/head"])
+def test_git_and_libgit2_list_all_that_is_held_and_cannot_move_it(tmp_path, name):
+    bare = with_pull_requests(tmp_path / "a.git", 3)
+    listed, (tip, parent) = git("show-ref", cwd=bare), git("rev-parse", "main", "main~1", cwd=bare).split()
+    take_hold(bare, "sha1")
+    as_if_root_wrote(bare)
+    assert "nable to" in git("update-ref", name, parent, cwd=bare, check=False)
+    opened = pygit2.Repository(bare)
+    with pytest.raises(OSError, match="lock"):
+        opened.references.create(name, parent, force=True)
+    assert git("rev-parse", name, cwd=bare) == str(opened.references[name].target) == tip
+    assert git("show-ref", cwd=bare) == listed
+    assert sorted(opened.references) == listed.split()[1::2]
+    assert git("fsck", "--no-dangling", cwd=bare) == ""
+
+
+def test_a_file_system_without_hard_links_has_a_link_for_each_lock(tmp_path):
+    bare = with_pull_requests(tmp_path / "a.git", 3)
+    with patch("os.link", side_effect=OSError(errno.EPERM, "none here")):
+        take_hold(bare, "sha1")
+    assert len(list(bare.rglob("refs/**/*.lock"))) == 5
+
+
+def test_a_reference_that_is_made_while_the_others_are_locked_is_held_too(tmp_path):
+    bare, take = make_bare(tmp_path / "a.git"), Locks.take
+
+    def behind_git(locks, name):
+        if name == "refs/heads/main":
+            git("update-ref", "refs/tags/new", "main", cwd=bare)
+        take(locks, name)
+
+    with patch.object(Locks, "take", behind_git):
+        take_hold(bare, "sha1")
+    assert (bare / "refs/tags/new.lock").is_symlink()
+
+
+def test_locks_in_a_folder_that_is_a_link_are_given_back(tmp_path):
+    bare = make_bare(tmp_path / "a.git")
+    (bare / "refs/heads").rename(tmp_path / "heads")
+    (bare / "refs/heads").symlink_to(tmp_path / "heads")
+    modes = folder_modes(bare)
+    take_hold(bare, "sha1")
+    give_back(bare, modes)
+    commit(bare, "main", "goes on")
+
+
+def test_a_packed_reference_too_long_for_a_lock_keeps_no_other_from_being_held(tmp_path):
+    bare = make_bare(tmp_path / "a.git")
+    (bare / "packed-refs").write_text(f"{git('rev-parse', 'main', cwd=bare)} refs/tags/{'x' * 253}\n")
+    take_hold(bare, "sha1")
+    assert (bare / "refs/heads/main.lock").is_symlink()
 
 
 def test_a_lock_of_another_program_is_respected_and_nothing_stays_held(tmp_path):
