@@ -12,8 +12,8 @@ Source: gitformat-bundle(5).
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator
-from typing import Final
+from collections.abc import AsyncIterator, Mapping
+from typing import Final, TypeVar
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest
@@ -21,6 +21,9 @@ from meshnode.base.ids import HEAD, ObjectId, RefName, is_private_name, parse_ob
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.default_branch import find_default_branch
 from meshnode.core.left_out import briefly, detached_head
+from meshnode.core.round import EDITS_MAX
+
+V = TypeVar("V", bound=str)
 
 HEADER_BYTES_MAX: Final = 64 << 20
 """Longest header of a bundle, about 600,000 references."""
@@ -111,6 +114,19 @@ def parse_header(header: bytes) -> BundleHeader:
         default_branch=find_default_branch(references, head=branch, at=head),
         left_out=briefly([*left_out, *(detached_head(references, head) if references else ())]),
     )
+
+
+def for_one_import(references: Mapping[RefName, V]) -> dict[RefName, V]:
+    """As many references as an import takes of a bundle, mostly all; branches and tags first. Others can be pushed after it."""
+    found: dict[RefName, V] = {}
+    room = HEADER_BYTES_MAX - _LINE_BYTES
+    names = sorted(sorted(references), key=lambda name: not name.startswith(("refs/heads/", "refs/tags/")))
+    for name in names[: EDITS_MAX - 1]:  # HEAD is one
+        room -= len(f"{references[name]} {name}\n".encode("utf-8", "surrogateescape"))
+        if room < 0:
+            break
+        found[name] = references[name]
+    return found
 
 
 def _may_begin(data: bytearray) -> bool:

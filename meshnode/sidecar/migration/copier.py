@@ -1,6 +1,6 @@
 """Makes a repository in a cluster what a foreign one is: objects first, then references, as any client could.
 
-    create   a bundle of everything, in one write; a fork where the cluster has whom it borrows objects from
+    create   a bundle of all that one write takes; a fork where the cluster has whom it borrows objects from
     bring    the references that differ, with the objects that the cluster lacks: a push
 
 Both may be repeated, and a second run brings only what is new.
@@ -12,12 +12,12 @@ from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import aclosing
 from typing import Final
 
-from meshnode.base.errors import InvalidRequest, RefConflict
-from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, RepositoryName, symbolic, symbolic_target, zero_oid
+from meshnode.base.background import in_background
+from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, RepositoryName, symbolic, symbolic_target
 from meshnode.core.default_branch import BRANCHES
-from meshnode.core.refs import RefEdit, edits_between
+from meshnode.core.refs import RefEdit, edits_between, refs_after
 from meshnode.git.disk.files import on_disk
-from meshnode.git.process.pktline import Marker, PacketReader, format_packet
+from meshnode.git.protocol.send_pack import COMMANDS_MAX, check_report, format_commands
 from meshnode.git.read.contents import GitContents, bundle_header
 from meshnode.ports import Objects, TransportRequest
 from meshnode.sidecar.cluster import Cluster
@@ -28,12 +28,10 @@ from meshnode.sidecar.migration.survey import Content
 from meshnode.sidecar.migration.table import Move
 from meshnode.sidecar.migration.tiny_pack import pack_if_tiny
 from meshnode.v1 import common_pb2, ref_pb2, repository_pb2
+from meshnode.wire.bundle import for_one_import
 from meshnode.wire.reads import object_format_number
 from meshnode.wire.transport import CHUNK_BYTES_MAX
 
-EDITS_MAX: Final = 50_000
-"""References of one push."""
-REPORT_BYTES_MAX: Final = 256 << 20
 _NO_BRANCH: Final = BRANCHES + "deleted-before-the-move"
 _PAGE: Final = 50_000
 _MESSAGE_BYTES: Final = 512 << 10
@@ -54,7 +52,7 @@ class Copier:
     async def create(
         self, move: Move, view: View, content: Content, lender: RepositoryName | None
     ) -> common_pb2.Repository:
-        """Create the repository with what it has now. `lender`: a repository of the cluster to share objects with.
+        """Create the repository with what it has now, or as much as one write takes. `lender`: a repository of the cluster to share objects with.
 
         Raises:
             RepositoryExists: the name is taken there. MeshError: as `RepositoryService.CreateFromBundle`.
@@ -68,7 +66,8 @@ class Copier:
             return forked.repository
         if content.objects:
             header = repository_pb2.ImportHeader(name=move.name, default_branch=branch, request_key=move.request_key)
-            return (await api.create_from_bundle(await self._messages(header, view, content))).repository
+            first = await in_background(len(content.refs), for_one_import, content.objects)
+            return (await api.create_from_bundle(await self._messages(header, view, first))).repository
         request = repository_pb2.CreateRequest(
             name=move.name,
             object_format=object_format_number(view.object_format),
@@ -94,9 +93,11 @@ class Copier:
         current = {ref: value for ref, value in there.items() if ref != HEAD}
         wanted = {ref: RefValue(oid) for ref, oid in content.objects.items()}
         edits = edits_between(current, wanted)
-        for start in range(0, len(edits), EDITS_MAX):
-            some = edits[start : start + EDITS_MAX]
-            await self._push(name, self._push_body(view, some, current, is_urgent=is_urgent))
+        for start in range(0, len(edits), COMMANDS_MAX):
+            some = edits[start : start + COMMANDS_MAX]
+            body = self._push_body(view, some, current, is_urgent=is_urgent)
+            await check_report((await self._cluster.receive_pack(TransportRequest(name=name, actor=""), body)).body)
+            current = refs_after(current, some)
         if branch is not None and is_deleted:
             await self._set_default(name, branch)
         return len(edits)
@@ -122,15 +123,14 @@ class Copier:
         return (await self._cluster.find(name)).refs_digest
 
     async def _messages(
-        self, header: repository_pb2.ImportHeader, view: View, content: Content
+        self, header: repository_pb2.ImportHeader, view: View, objects: Mapping[RefName, ObjectId]
     ) -> list[repository_pb2.CreateFromBundleRequest] | AsyncIterator[repository_pb2.CreateFromBundleRequest]:
         """The request that creates a repository; that of a tiny one is ready, and has company, when this returns."""
-        objects = content.objects
         pack = None
         if len(objects) <= _TINY_REFERENCES_MAX:
             pack = await on_disk(pack_if_tiny, view.git_dir / "objects", view.object_format, objects.values())
         if pack is None:
-            return self._bundle(header, view, content)
+            return self._bundle(header, view, objects)
         data = bundle_header(sorted(objects.items()), (), view.object_format) + pack
         await self._rate.wait(len(data))
         await self._convoy.wait()
@@ -140,10 +140,10 @@ class Copier:
         ]
 
     async def _bundle(
-        self, header: repository_pb2.ImportHeader, view: View, content: Content
+        self, header: repository_pb2.ImportHeader, view: View, objects: Mapping[RefName, ObjectId]
     ) -> AsyncIterator[repository_pb2.CreateFromBundleRequest]:
         yield repository_pb2.CreateFromBundleRequest(header=header)
-        references = sorted(content.objects.items())
+        references = sorted(objects.items())
         async with aclosing(
             self._contents.bundle(view.key, references, (), view.object_format, is_checked=False)
         ) as chunks:
@@ -157,33 +157,10 @@ class Copier:
             if waiting:
                 yield repository_pb2.CreateFromBundleRequest(data=bytes(waiting))
 
-    async def _push(self, name: RepositoryName, body: AsyncIterator[bytes]) -> None:
-        request = TransportRequest(name=name, actor="")
-        reply = await self._cluster.receive_pack(request, body)
-        report = PacketReader(reply.body, bytes_max=REPORT_BYTES_MAX)
-        refused: list[str] = []
-        while (packet := await report.read()) is not None and packet is not Marker.FLUSH:
-            line = packet.decode(errors="replace").strip() if isinstance(packet, bytes) else ""
-            if line.startswith("unpack ") and line != "unpack ok":
-                raise InvalidRequest("the cluster refused the objects", detail=line.removeprefix("unpack ")[:300])
-            if line.startswith("ng "):
-                refused.append(line.removeprefix("ng "))
-        async for _ in reply.body:  # to its end: only then has it a signature
-            continue
-        if refused:
-            raise RefConflict("the cluster refused references", refused="; ".join(refused)[:300])
-
     async def _push_body(
         self, view: View, edits: tuple[RefEdit, ...], there: Mapping[RefName, RefValue], *, is_urgent: bool
     ) -> AsyncGenerator[bytes, None]:
-        nothing = zero_oid(view.object_format)
-        capabilities = f"\0report-status object-format={view.object_format}"
-        lines = []
-        for edit in edits:
-            command = f"{edit.old or nothing} {edit.new or nothing} {edit.name}{capabilities}"
-            lines.append(format_packet(command.encode("utf-8", "surrogateescape")))
-            capabilities = ""
-        yield b"".join(lines) + b"0000"
+        yield format_commands(edits, view.object_format)
         new = [(edit.name, ObjectId(edit.new)) for edit in edits if edit.new is not None]
         if not new:
             return

@@ -56,6 +56,26 @@ async def ended(sidecar, state="moved"):
     return told
 
 
+async def test_more_references_than_one_write_takes_move_too_and_each_object_travels_once(tmp_path, monkeypatch):
+    for module in ("core.round", "wire.bundle"):
+        monkeypatch.setattr(f"meshnode.{module}.EDITS_MAX", 3)
+    monkeypatch.setattr("meshnode.sidecar.migration.copier.COMMANDS_MAX", 1)
+    bare = make_bare(tmp_path / "repos" / "team" / "app.git")
+    git("branch", "change", cwd=bare)
+    for number in range(5):
+        git("update-ref", f"refs/changes/{number}", commit(bare, "change", os.urandom(10_000).hex()), cwd=bare)
+    git("branch", "-D", "change", cwd=bare)
+    async with (
+        running_cluster(tmp_path / "n1") as access,
+        running_sidecar(tmp_path / "repos", tmp_path / "data", cluster=access) as sidecar,
+    ):
+        await moved(sidecar)
+        listed = await sidecar.git("ls-remote", "--refs", sidecar.url("team/app"), cwd=tmp_path)
+        assert listed.split() == git("show-ref", cwd=bare).split()
+        sent_bytes = sidecar.parts.rate.sent_bytes
+    assert sent_bytes < 1.2 * sum(file.stat().st_size for file in bare.glob("objects/??/*"))
+
+
 async def test_a_repository_moves_while_people_work_and_comes_back_with_what_they_did(tmp_path):
     root = tmp_path / "repos"
     bare = make_bare(root / "team" / "app.git", commits=3, branch="develop")

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshnode.base.errors import InvalidRequest
-from meshnode.wire.bundle import HEADER_BYTES_MAX, parse_header, read_bundle
+from meshnode.wire.bundle import HEADER_BYTES_MAX, for_one_import, parse_header, read_bundle
 
 A, B = "a" * 40, "b" * 40
 HEADER = f"# v2 git bundle\n{A} refs/heads/main\n{B} refs/tags/v1\n{A} HEAD\n\n".encode()
@@ -112,3 +112,11 @@ def test_any_bytes_are_a_header_or_refused(data: bytes) -> None:
         parse_header(data)
     except InvalidRequest:
         return
+
+
+@pytest.mark.parametrize(("limit", "value"), [("EDITS_MAX", 4), ("HEADER_BYTES_MAX", 260)])
+def test_one_import_has_branches_and_tags_first_and_stays_within_its_limits(monkeypatch, limit, value):
+    references = dict.fromkeys(["refs/changes/1", "refs/changes/2", "refs/heads/main", "refs/tags/v1"], A)
+    assert for_one_import(references) == references
+    monkeypatch.setattr(f"meshnode.wire.bundle.{limit}", value)
+    assert sorted(for_one_import(references)) == ["refs/changes/1", "refs/heads/main", "refs/tags/v1"]
