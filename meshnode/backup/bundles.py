@@ -7,11 +7,14 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import AsyncIterator, Mapping
+from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import HEAD, RefName, RefValue, symbolic
 from meshnode.core.refs import digest_of
-from meshnode.wire.bundle import HEADER_BYTES_MAX
+
+REFS_BYTES_MAX: Final = 256 << 20
+"""Most bytes of a repository's references, as a bundle lists them: some three million."""
 
 
 class BundleTap:
@@ -44,8 +47,8 @@ class BundleTap:
         if end >= 0:
             self.references = parse_references(bytes(self._header[:end]))
             self._header = None
-        elif len(self._header) > HEADER_BYTES_MAX:
-            raise Corrupt("the header of a bundle does not end", bytes_max=HEADER_BYTES_MAX)
+        elif len(self._header) > REFS_BYTES_MAX:
+            raise Corrupt("too many references for a backup, or their list does not end", bytes_max=REFS_BYTES_MAX)
 
 
 def parse_references(header: bytes) -> dict[RefName, RefValue]:

@@ -1,7 +1,8 @@
-"""Brings repositories back into a cluster, each in one write: it is there with everything, or not at all.
+"""Brings repositories back into a cluster, each of them with everything or not at all.
 
-    one part        the stored bundle goes to the cluster as it is
-    several parts   stock git puts them together first (`rebuild.py`)
+    one part                              the stored bundle goes to the cluster as it is, in one write
+    several parts                         stock git puts them together first (`rebuild.py`)
+    more references than a write takes    so too; the rest is pushed, and then the repository gets its name
 
 A repository comes back under a new id. What lives under its name stays: it is refused, or the name is taken from it on demand
 and the living one is kept under another.
@@ -16,17 +17,28 @@ from dataclasses import field
 from pathlib import Path
 from typing import Any, Final
 
+from meshnode.backup.bundles import read_references
 from meshnode.backup.library import Library
-from meshnode.backup.manifest import Manifest, SavedRepository
-from meshnode.backup.rebuild import GIT_MS, Rebuilder, read_part
+from meshnode.backup.manifest import Manifest, SavedRepository, StoredPart
+from meshnode.backup.rebuild import Rebuilder, Rebuilt, read_part
 from meshnode.backup.source import ClusterSource
 from meshnode.backup.storage import FileMissing, Storage, StorageFailed
 from meshnode.backup.workers import for_each
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, NotFound, PeerUnavailable, RepositoryNotFound
-from meshnode.base.ids import RepositoryName
+from meshnode.base.errors import (
+    Corrupt,
+    InvalidRequest,
+    MeshError,
+    NotFound,
+    PeerUnavailable,
+    RepositoryExists,
+    RepositoryNotFound,
+)
+from meshnode.base.ids import HEAD, NodeId, RepositoryName
 from meshnode.base.iterators import closing
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.core.refs import edits_between, refs_after
 from meshnode.git.process.command import GitCommands
+from meshnode.git.protocol.send_pack import COMMANDS_MAX
 from meshnode.ports import Clock, Entropy
 from meshnode.v1 import (
     cluster_applications_pb2,
@@ -36,10 +48,13 @@ from meshnode.v1 import (
     repository_config_pb2,
     repository_pb2,
 )
+from meshnode.wire.bundle import for_one_import
 from meshnode.wire.reads import object_format_number
+from meshnode.wire.transport import CHUNK_BYTES_MAX
 
 BRANCHES: Final = "refs/heads/"
-CHUNK_BYTES: Final = 1 << 20
+ONE_WRITE_BYTES: Final = 16 << 20
+"""A shorter bundle has no room for more references than one write takes, and is not looked into."""
 OWN_SETTING: Final = "backup.target"
 """The one setting that is not restored: a target belongs to one cluster, and this is another."""
 
@@ -82,14 +97,11 @@ class Restorer:
         parts = _parts_up_to(saved, generation)
         if not is_replacing:
             return await self._create(saved, name, parts)
-        chance = self.entropy.new_id()[:8]
-        waiting = RepositoryName(f"{name}.restored-{chance}")
-        created = await self._create(saved, waiting, parts)
+        waiting = self._beside(name, "restored")
+        await self._create(saved, waiting, parts)
         with contextlib.suppress(RepositoryNotFound):
-            await self._rename(name, f"{name}.replaced-{chance}")
-        await self._rename(waiting, name)
-        created.name = name
-        return created
+            await self._rename(name, self._beside(name, "replaced"))
+        return await self._rename(waiting, name)
 
     async def restore_all(
         self, manifest: Manifest, *, is_filling_up: bool, with_cluster: bool = False, at_once: int = 4
@@ -138,21 +150,18 @@ class Restorer:
     async def _create(self, saved: SavedRepository, name: RepositoryName, parts: int) -> common_pb2.Repository:
         last = saved.parts[parts - 1]
         if not last.file:
-            answer = await self.source.repository.create(
-                repository_pb2.CreateRequest(
-                    name=name,
-                    object_format=object_format_number(saved.object_format),
-                    default_branch=last.head.removeprefix(BRANCHES),
-                    default_branch_chosen=saved.head_chosen,
-                )
+            empty = repository_pb2.CreateRequest(
+                name=name,
+                object_format=object_format_number(saved.object_format),
+                default_branch=last.head.removeprefix(BRANCHES),
+                default_branch_chosen=saved.head_chosen,
             )
-        elif parts == 1:
-            answer = await self._upload(name, last.head, read_part(self.storage, last))
+            made = (await self.source.repository.create(empty)).repository
+        elif parts == 1 and await self._is_one_write(last):
+            made = (await self._upload(name, last.head, read_part(self.storage, last))).repository
         else:
-            rebuilder = Rebuilder(self.storage, GitCommands(), self.directory)
-            async with rebuilder.rebuilt(saved, parts) as path:
-                bundle = _bundle_of(path, await rebuilder.references(path), saved.object_format)
-                answer = await self._upload(name, last.head, bundle)
+            async with Rebuilder(self.storage, GitCommands(), self.directory).rebuilt(saved, parts) as rebuilt:
+                made = await self._send(rebuilt, name, last.head)
         if saved.config:
             await self.source.repository.set_config(repository_config_pb2.SetConfigRequest(name=name, set=saved.config))
         if saved.replication_factor:
@@ -161,7 +170,39 @@ class Restorer:
                 await self.source.cluster.set_repository_factor(request)
             except InvalidRequest as error:  # a smaller cluster
                 self.refused_factors[saved.name] = str(error)
-        return answer.repository
+        return made
+
+    async def _is_one_write(self, part: StoredPart) -> bool:
+        if part.size < ONE_WRITE_BYTES:
+            return True
+        async with closing(self.storage.read(part.file)) as chunks:
+            references = await read_references(chunks)
+        references.pop(HEAD, None)
+        return len(for_one_import(references)) == len(references)
+
+    async def _send(self, rebuilt: Rebuilt, name: RepositoryName, head: str) -> common_pb2.Repository:
+        there = for_one_import(rebuilt.references)
+        rest = edits_between(there, rebuilt.references)
+        if not rest:
+            return (await self._upload(name, head, rebuilt.bundle(there))).repository
+        with contextlib.suppress(RepositoryNotFound):
+            await self.source.repository.get(repository_pb2.GetRequest(name=name))
+            raise RepositoryExists("the name is taken", name=name)  # now, and not after an hour
+        waiting = self._beside(name, "restored")
+        node = NodeId((await self._upload(waiting, head, rebuilt.bundle(there))).position.node)
+        try:
+            for start in range(0, len(rest), COMMANDS_MAX):
+                some = rest[start : start + COMMANDS_MAX]
+                await self.source.push(node, waiting, rebuilt.push(some, there))
+                there = refs_after(there, some)
+            return await self._rename(waiting, name)
+        except MeshError:
+            with contextlib.suppress(MeshError):
+                await self.source.repository.delete(repository_pb2.DeleteRequest(name=waiting, purge=True))
+            raise
+
+    def _beside(self, name: RepositoryName, word: str) -> RepositoryName:
+        return RepositoryName(f"{name}.{word}-{self.entropy.new_id()[:8]}")
 
     async def _upload(self, name: str, head: str, bundle: AsyncIterator[bytes]) -> repository_pb2.CreateResponse:
         damage: list[MeshError] = []
@@ -174,8 +215,8 @@ class Restorer:
             )
             try:
                 async for data in bundle:
-                    for start in range(0, len(data), CHUNK_BYTES):
-                        yield repository_pb2.CreateFromBundleRequest(data=data[start : start + CHUNK_BYTES])
+                    for start in range(0, len(data), CHUNK_BYTES_MAX):
+                        yield repository_pb2.CreateFromBundleRequest(data=data[start : start + CHUNK_BYTES_MAX])
             except MeshError as error:
                 damage.append(error)
                 raise
@@ -188,9 +229,9 @@ class Restorer:
                 raise damage[0] from None
             raise
 
-    async def _rename(self, name: str, new_name: str) -> None:
+    async def _rename(self, name: str, new_name: str) -> common_pb2.Repository:
         request = repository_pb2.RenameRequest(name=name, new_name=new_name, request_key=self.entropy.new_id())
-        await self.source.repository.rename(request)
+        return (await self.source.repository.rename(request)).repository
 
     async def _restore_cluster(self, library: Library, manifest: Manifest) -> dict[str, str]:
         """Settings and applications that the cluster does not have; what could not be restored, and why."""
@@ -251,16 +292,3 @@ def _parts_up_to(saved: SavedRepository, generation: int) -> int:
         had = ", ".join(str(one) for one in generations if one)
         raise NotFound("the backup does not have that generation", repository=saved.name, has=had)
     return generations.index(generation) + 1
-
-
-async def _bundle_of(path: Path, references: Any, object_format: str) -> AsyncIterator[bytes]:
-    """A bundle of all that a repository's references lead to."""
-    signature = "# v3 git bundle\n@object-format=sha256\n" if object_format == "sha256" else "# v2 git bundle\n"
-    lines = "".join(f"{oid} {name}\n" for name, oid in references.items())
-    yield f"{signature}{lines}\n".encode("utf-8", "surrogateescape")
-    args = ["pack-objects", "--revs", "--all", "--stdout", "--delta-base-offset", "-q"]
-    async with await GitCommands().open(args, git_dir=path, deadline_ms=GIT_MS, stdin=False) as process:
-        while chunk := await process.read_bulk(CHUNK_BYTES):
-            yield chunk
-        if await process.wait() != 0:
-            raise Corrupt("git cannot pack what was restored", detail=process.stderr_tail[-300:])

@@ -7,20 +7,29 @@ from typing import Any, Final, Protocol
 
 import grpc
 
+from meshnode.auth.channel import CallFailed
 from meshnode.auth.tokens import TokenSigner
+from meshnode.base.ids import NodeId
+from meshnode.base.iterators import closing
 from meshnode.client import services
-from meshnode.client.caller import Caller
+from meshnode.client.caller import STREAM_MS, Caller
 from meshnode.client.nodes import NodeAddress, Nodes
 from meshnode.client.positions import Positions, ReadLevel
+from meshnode.git.protocol.send_pack import check_report
 from meshnode.v1 import (
     backup_pb2,
     cluster_applications_pb2,
     cluster_audit_pb2,
     cluster_pb2,
     cluster_settings_pb2,
+    transport_pb2,
 )
+from meshnode.wire.message import parse
+from meshnode.wire.status import error_from_call
+from meshnode.wire.transport import CHUNK_BYTES_MAX
 
 _AUDIT_PAGE: Final = 1_000
+_RECEIVE_PACK: Final = "/mesh.v1.TransportService/ReceivePack"
 
 
 class Source(Protocol):
@@ -76,6 +85,26 @@ class ClusterSource:
     def read(self, name: str, known: Sequence[str]) -> AsyncIterator[backup_pb2.ReadRepositoryResponse]:
         """One repository without what `known` lead to."""
         return self.backup.read_repository(backup_pb2.ReadRepositoryRequest(repository=name, known_oids=known))
+
+    async def push(self, node: NodeId, name: str, body: AsyncIterator[bytes]) -> None:
+        """One push through a node. Raises MeshError, as `check_report` too."""
+
+        async def messages() -> AsyncIterator[bytes]:
+            yield transport_pb2.TransportChunk(
+                header=transport_pb2.TransportHeader(repository=name)
+            ).SerializeToString()
+            async for data in body:
+                for start in range(0, len(data), CHUNK_BYTES_MAX):
+                    yield transport_pb2.TransportChunk(data=data[start : start + CHUNK_BYTES_MAX]).SerializeToString()
+
+        try:
+            async with (
+                closing(body),
+                self._nodes.channel_to(node).stream(_RECEIVE_PACK, messages(), timeout_ms=STREAM_MS) as answers,
+            ):
+                await check_report(parse(transport_pb2.TransportResponse, one).data async for one in answers)
+        except CallFailed as failed:
+            raise error_from_call(failed, node) from failed
 
     async def describe(self) -> dict[str, Any]:
         """Settings and applications, as JSON has them."""

@@ -66,8 +66,8 @@ async def verify_backup(
 
     async def restore(repository: SavedRepository) -> None:
         try:
-            async with rebuilder.rebuilt(repository, len(repository.parts)) as path:
-                await rebuilder.check(path)
+            async with rebuilder.rebuilt(repository, len(repository.parts)) as rebuilt:
+                await rebuilder.check(rebuilt.path)
         except (Corrupt, FileMissing) as error:
             damaged[repository.name] = str(error)
 

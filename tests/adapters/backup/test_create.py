@@ -32,10 +32,10 @@ async def check_restores(storage: DirectoryStorage, directory: Path, *repositori
     found = await saved(storage)
     for repository in repositories:
         one = found[repository.name]
-        async with rebuilder.rebuilt(one, len(one.parts)) as path:
-            await rebuilder.check(path)
-            assert await rebuilder.references(path) == repository.references()
-            assert (path / "HEAD").read_text().strip() == f"ref: {repository.head}"
+        async with rebuilder.rebuilt(one, len(one.parts)) as rebuilt:
+            await rebuilder.check(rebuilt.path)
+            assert rebuilt.references == repository.references()
+            assert (rebuilt.path / "HEAD").read_text().strip() == f"ref: {repository.head}"
 
 
 async def test_what_did_not_change_is_not_asked_for(cluster: FakeCluster, storage: Any, back_up: Any) -> None:

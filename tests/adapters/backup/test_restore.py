@@ -70,10 +70,11 @@ class NewCluster:
         answer.repository.name = name
         return answer
 
-    async def rename(self, request: repository_pb2.RenameRequest) -> None:
+    async def rename(self, request: repository_pb2.RenameRequest) -> repository_pb2.RenameResponse:
         if request.name not in self.bundles:
             raise RepositoryNotFound("no such repository", name=request.name)
         self.bundles[request.new_name] = self.bundles.pop(request.name)
+        return repository_pb2.RenameResponse(repository={"name": request.new_name})
 
 
 @pytest.fixture

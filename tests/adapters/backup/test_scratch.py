@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import errno
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
 from meshnode.backup import worker
 from meshnode.backup.library import Library
 from meshnode.backup.order import Order
-from meshnode.backup.rebuild import Rebuilder
+from meshnode.backup.rebuild import NoRoom, Rebuilder
 from meshnode.base.errors import Corrupt, MeshError
 from meshnode.git.process.command import Completed, GitCommands
 from tests.adapters.backup.fake_cluster import FakeCluster
@@ -47,13 +48,12 @@ async def test_what_a_killed_worker_left_goes_and_no_room_is_no_damage(
         "fatal: write error: No space left on device",
         "fatal: write error: Disk quota exceeded",
         "fatal: sha1 file 'objects/pack/tmp_idx_a' write error. Out of diskspace",
-        "error: cannot update ref 'refs/heads/main': couldn't write 'refs/heads/main.lock'",
     ],
 )
 async def test_a_git_that_has_no_room_tells_of_no_damage(cluster, storage, back_up, tmp_path, complaint):
     async def run(args, **_):
         stderr = f"{complaint}\nerror: index-pack died\n".encode()
-        return Completed(returncode=int(args[0] == "fetch"), stdout=b"", stderr=stderr)
+        return Completed(returncode=int(args[0] == "bundle"), stdout=b"", stderr=stderr)
 
     cluster.add("a/one")
     (saved,) = await Library(storage).repositories(await back_up())
@@ -74,3 +74,12 @@ async def test_parts_that_do_not_make_what_was_saved_are_damage(cluster, storage
             async with Rebuilder(storage, GitCommands(), tmp_path).rebuilt(replace(saved, parts=(part,)), 1):
                 pass
     assert not list(tmp_path.glob("restore-*"))
+
+
+async def test_no_room_for_references_is_no_damage(cluster, storage, back_up, tmp_path):
+    cluster.add("a/one")
+    (saved,) = await Library(storage).repositories(await back_up())
+    full = patch.object(Path, "write_bytes", side_effect=OSError(errno.ENOSPC, "full"))
+    with full, pytest.raises(NoRoom):
+        async with Rebuilder(storage, GitCommands(), tmp_path).rebuilt(saved, 1):
+            pass
