@@ -60,8 +60,8 @@ class EditPlan:
             self.edits[name] = RefEdit(name, actual, new)
 
     def take_out_clashes(self) -> dict[RefName, RefName]:
-        """Drop each new reference that would lie below another new one; which that is, by name."""
-        clashes = find_clashes(self._created)
+        """Drop each new reference that would lie below another new one; which that is, by name. After the last `add`."""
+        clashes, self._created = find_clashes(self._created), []
         for name in clashes:
             del self.edits[name]
         return clashes
@@ -89,7 +89,9 @@ class EditPlan:
         self.edits[HEAD] = RefEdit(HEAD, self.snapshot.refs.get(HEAD), symbolic(chosen))
 
     def result(self) -> tuple[RefEdit, ...]:
-        """The edits in order of their names."""
+        """The edits in order of their names. Raises InvalidRequest: new names clash, and were not taken out."""
+        for name, other in self.take_out_clashes().items():
+            raise InvalidRequest(NAME_CLASH, ref=name, other=other)
         return tuple(self.edits[name] for name in sorted(self.edits))
 
 
@@ -148,8 +150,6 @@ def plan_changes(
         new = RefValue(change.new) or None
         _check_kind(change.name, new)
         plan.add(change.name, expected, new)
-    for name, other in plan.take_out_clashes().items():
-        raise InvalidRequest(NAME_CLASH, ref=name, other=other)
     plan.point_head_at_first_branch()
     return plan.result()
 
@@ -168,8 +168,6 @@ def plan_mirror(
         plan.add(name, snapshot.refs.get(name), RefValue(oid))
     if default_branch is not None:
         plan.add(HEAD, snapshot.refs.get(HEAD), symbolic(default_branch))
-    for name, other in plan.take_out_clashes().items():
-        raise InvalidRequest(NAME_CLASH, ref=name, other=other)
     return plan.result()
 
 

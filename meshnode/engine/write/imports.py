@@ -121,7 +121,7 @@ def _configured(names: NameChange, repository: RepositoryId, mirror_of: str) -> 
     return NameChange(compares=names.compares, writes=[*names.writes, Put(config_key(repository), config)])
 
 
-def _edits(source: ImportSource) -> list[RefEdit]:
+def _edits(source: ImportSource) -> tuple[RefEdit, ...]:
     """References to be made, checked to have names and to be able to live beside each other. Raises InvalidRequest, TooLarge."""
     check_edit_count(len(source.references) + 1)  # with HEAD
     if source.references and source.pack is None:
@@ -129,4 +129,4 @@ def _edits(source: ImportSource) -> list[RefEdit]:
     plan = EditPlan(RefsSnapshot(generation=Generation(0), refs={}, peeled={}))
     for ref, oid in sorted(source.references.items()):
         plan.add(parse_ref_name(ref), None, RefValue(oid))
-    return list(plan.edits.values())
+    return plan.result()

@@ -239,6 +239,18 @@ def test_what_is_no_bundle_or_not_whole_makes_nothing(
     assert not (tmp_path / "clone").exists()
 
 
+def test_references_that_cannot_live_beside_each_other_make_nothing(api: Api, name: str, tmp_path: Path, work: Path):
+    source = tmp_path / "source.git"
+    git("clone", "--quiet", "--bare", str(work), str(source), cwd=tmp_path)
+    tip = git("rev-parse", "HEAD", cwd=source).stdout.strip()
+    with (source / "packed-refs").open("a") as packed:
+        packed.write(f"{tip} refs/tags/a\n{tip} refs/tags/a/b\n")
+    for send, data in ((from_bundle, bundle_of(source)), (from_archive, archive_of(source))):
+        with pytest.raises(InvalidRequest, match=r"conflicts with another.*refs/tags/a/b"):
+            send(api, data, name=name)
+        assert not exists(api, name)
+
+
 def test_what_is_no_repository_makes_nothing(api: Api, cluster: Cluster, name: str, tmp_path: Path, work: Path) -> None:
     empty = tmp_path / "empty"
     empty.mkdir()
