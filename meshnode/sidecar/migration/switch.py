@@ -18,6 +18,7 @@ from typing import Final
 from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, RefConflict
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue
 from meshnode.base.iterators import closing
+from meshnode.core.default_branch import BRANCHES
 from meshnode.core.refs import digest_of
 from meshnode.git.disk.files import on_disk, sync_directory
 from meshnode.git.process.command import GitCommands
@@ -42,8 +43,8 @@ LEFT_AFTER_S: Final = 30.0
 """Age of a lock of references from which on it may have been left by a git that was killed."""
 OF_REFERENCES: Final = ("HEAD.lock", "packed-refs.lock", "refs/**/*.lock")
 INDEX_MS: Final = 3_600_000
-KNOWN_MAX: Final = 10_000
-"""Ids that one request for a bundle may name."""
+NAMED_MAX: Final = 10_000
+"""Ids, and references, that one request for a bundle may name."""
 
 
 class Switch:
@@ -152,15 +153,21 @@ class Switch:
 
     async def _fetch(self, move: Move, view: View, there: dict[RefName, RefValue]) -> None:
         """Have the objects of the cluster's references in the old place."""
-        tips = [ObjectId(value) for name, value in there.items() if name != HEAD]
-        infos = await self._objects.look_up(view.key, tips)
-        if None not in infos:
+        tips = {name: ObjectId(value) for name, value in there.items() if name != HEAD}
+        infos = await self._objects.look_up(view.key, list(tips.values()))
+        lacking = [name for name, info in zip(tips, infos, strict=True) if info is None]
+        if not lacking:
             return  # they came from here, with all that they lead to
-        # What was pushed since stands on the values that its references still have here.
+        # What was pushed since stands on the values that its references still have here, or on branches.
         here = content_of(await read_references(self._commands, view)).objects
-        outdated = [oid for name, oid in here.items() if there.get(name) != RefValue(oid)]
-        known = list(dict.fromkeys([*outdated, *(info.oid for info in infos if info is not None)]))[:KNOWN_MAX]
-        pack = self._pack(repository_pb2.GetBundleRequest(name=move.name, known_oids=known))
+        likely = sorted(here, key=lambda name: (there.get(name) == RefValue(here[name]), not name.startswith(BRANCHES)))
+        known = list(dict.fromkeys(map(here.__getitem__, likely)))[:NAMED_MAX]
+        for start in range(0, len(lacking), NAMED_MAX):
+            some = lacking[start : start + NAMED_MAX]
+            await self._index(view, repository_pb2.GetBundleRequest(name=move.name, references=some, known_oids=known))
+
+    async def _index(self, view: View, request: repository_pb2.GetBundleRequest) -> None:
+        pack = self._pack(request)
         process = await self._commands.open(
             ["index-pack", "--stdin", "--fix-thin"],  # what an object may be was for the cluster to say when it took it
             git_dir=view.place,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 from dataclasses import replace
 
@@ -41,6 +42,24 @@ async def test_an_undo_brings_only_what_was_pushed_since(sidecar, bare, tmp_path
     await sidecar.git("push", "--quiet", "origin", "main", cwd=work)
     await undo(sidecar)
     assert git("rev-parse", "main", cwd=bare) == new
+    assert git("fsck", "--strict", cwd=bare) == ""
+    assert sum(pack.stat().st_size for pack in bare.glob("objects/pack/*.pack")) < 1_000
+
+
+async def test_an_undo_brings_no_more_where_references_are_too_many_to_be_named(sidecar, bare, tmp_path, monkeypatch):
+    monkeypatch.setattr("meshnode.sidecar.migration.switch.NAMED_MAX", 1)
+    for number in range(2):
+        git("update-ref", f"refs/changes/{number}", commit(bare, "change", os.urandom(5_000).hex()), cwd=bare)
+        git("branch", "-D", "change", cwd=bare)
+    await moved(sidecar)
+    work = tmp_path / "work.git"
+    await sidecar.git("clone", "--quiet", "--bare", sidecar.url(NAME), str(work), cwd=tmp_path)
+    for branch in "ab":
+        git("branch", branch, "main", cwd=work)
+    new = [commit(work, branch, branch) for branch in "ab"]
+    await sidecar.git("push", "--quiet", "origin", "a", "b", cwd=work)
+    await undo(sidecar)
+    assert git("rev-parse", "a", "b", cwd=bare).split() == new
     assert git("fsck", "--strict", cwd=bare) == ""
     assert sum(pack.stat().st_size for pack in bare.glob("objects/pack/*.pack")) < 1_000
 
