@@ -153,7 +153,7 @@ class DeadlineExceeded(MeshError):
 
 
 class Overloaded(MeshError):
-    """A limit is reached. Back off for `retry_after_ms` (a field) and retry."""
+    """A limit is reached. Back off for `retry_after_ms` (a field) and retry, unless the field `is_final` says that this cannot help."""
 
     code = "RESOURCE_EXHAUSTED"
 
@@ -161,6 +161,21 @@ class Overloaded(MeshError):
 def is_disk_full(error: BaseException | None) -> bool:
     """Whether the limit is the disk of one node, so that another may have room. No class of its own: older programs would not know it."""
     return isinstance(error, Overloaded) and error.message == NO_SPACE
+
+
+def beyond_limit(message: str, **fields: Fact) -> Overloaded:
+    """A request is too large, now and later and at every node. No `TooLarge`: programs of the first release catch this class."""
+    return Overloaded(message, **fields, is_final=True)
+
+
+def pack_too_large(bytes_max: int) -> Overloaded:
+    """The same of a pack."""
+    return beyond_limit("pack is too large", bytes_max=bytes_max, setting="push.pack_bytes_max")
+
+
+def is_beyond_limit(error: BaseException) -> bool:
+    """Whether it is of `beyond_limit`, and no repetition helps."""
+    return isinstance(error, Overloaded) and error.fields.get("is_final") is True
 
 
 def is_machine_fault(error: MeshError) -> bool:

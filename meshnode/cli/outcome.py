@@ -38,6 +38,7 @@ from meshnode.base.errors import (
     RepositoryNotFound,
     TooLarge,
     Unauthenticated,
+    is_beyond_limit,
 )
 
 
@@ -119,6 +120,8 @@ def exit_code_of(error: MeshError) -> ExitCode:
 
 def advice_of(error: MeshError) -> str:
     """What to do about an error."""
+    if is_beyond_limit(error):
+        return "raise that setting" if "setting" in error.fields else "bring less at once"
     return _entry(error)[1]
 
 

@@ -19,7 +19,7 @@ import grpc
 
 from meshnode.auth.channel import CallFailed
 from meshnode.base import errors
-from meshnode.base.errors import Fact, MeshError, Overloaded, PeerUnavailable, ReplicaBehind
+from meshnode.base.errors import Fact, MeshError, Overloaded, PeerUnavailable, ReplicaBehind, is_beyond_limit
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
 
@@ -149,6 +149,8 @@ def promises_nothing_written(error: MeshError) -> bool:
 
 def is_turned_away(error: MeshError) -> bool:
     """Whether a node answered that it cannot serve the call just now, so that another one may; nothing came of it."""
+    if is_beyond_limit(error):
+        return False
     return isinstance(error, ReplicaBehind | Overloaded) or (error.code == "UNAVAILABLE" and error.nothing_written)
 
 

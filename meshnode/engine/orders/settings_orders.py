@@ -11,7 +11,7 @@ import logging
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from meshnode.base.errors import Fenced, Overloaded
+from meshnode.base.errors import Fenced, beyond_limit
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config.cluster_wide import format_value, plan_change
 from meshnode.core.keys import SETTINGS
@@ -64,7 +64,7 @@ class SettingsOrders:
             OutcomeUnknown: the change may have been stored; it can be asked for again.
         """
         if len(changes) + len(unset) > KEYS_MAX:
-            raise Overloaded("too many settings at once", keys_max=KEYS_MAX)
+            raise beyond_limit("too many settings at once", keys_max=KEYS_MAX)
         before, revision = await self._read()
         if expected_version is not None and expected_version != before.version:
             raise Fenced("the settings have another version by now", expected=expected_version, version=before.version)

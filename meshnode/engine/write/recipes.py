@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, assert_never
 
-from meshnode.base.errors import InvalidRequest, NotFound, Overloaded, RefConflict
+from meshnode.base.errors import InvalidRequest, NotFound, RefConflict, beyond_limit
 from meshnode.config import OperationSettings
 from meshnode.engine.write.merge_recipes import (
     apply_patches,
@@ -88,7 +88,9 @@ class RecipeBook:
         if parts is not None:
             async for part in parts:
                 if len(actions) == self.settings.actions_max:
-                    raise Overloaded("too many file actions", actions_max=self.settings.actions_max)
+                    raise beyond_limit(
+                        "too many file actions", setting="operations.actions_max", actions_max=self.settings.actions_max
+                    )
                 if part.action is None:
                     raise InvalidRequest("a file action is needed here")
                 workshop.count(ACTION_BYTES + len(part.action.path) + len(part.action.source))
@@ -158,4 +160,9 @@ def _check_absent(base: Base) -> None:
 
 def _check_count(commits: int, commits_max: int) -> None:
     if commits > commits_max:
-        raise Overloaded("too many commits for one operation", commits=commits, commits_max=commits_max)
+        raise beyond_limit(
+            "too many commits for one operation",
+            setting="operations.commits_max",
+            commits=commits,
+            commits_max=commits_max,
+        )

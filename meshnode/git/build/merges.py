@@ -20,7 +20,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
+from meshnode.base.errors import Corrupt, InvalidRequest, beyond_limit
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.build.conflict_markers import take_side
@@ -132,7 +132,12 @@ class GitMerges:
         )
         found = [ObjectId(line) for line in done.stdout.decode().split()]
         if len(found) > count_max:
-            raise Overloaded("too many commits for one operation", commits=len(found), commits_max=count_max)
+            raise beyond_limit(
+                "too many commits for one operation",
+                setting="operations.commits_max",
+                commits=len(found),
+                commits_max=count_max,
+            )
         return found
 
     # ------------------------------------------------------------ inside

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from meshnode.base.background import both, in_background
-from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
+from meshnode.base.errors import Corrupt, InvalidRequest, beyond_limit
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.build.tree_edits import DEPTH_MAX, File
@@ -54,7 +54,7 @@ class GitPatches:
             async for piece in _without_mark(mailbox):
                 size += len(piece)
                 if size > self.bytes_max:
-                    raise Overloaded("the mailbox is too large", bytes_max=self.bytes_max)
+                    raise beyond_limit("the mailbox is too large", bytes_max=self.bytes_max)
                 await on_disk(file.write, piece)
             await on_disk(file.flush)
         finally:
@@ -65,7 +65,12 @@ class GitPatches:
         )
         count = int(done.stdout.decode().strip() or 0)
         if count > count_max:
-            raise Overloaded("too many patches for one operation", patches=count, patches_max=count_max)
+            raise beyond_limit(
+                "too many patches for one operation",
+                setting="operations.commits_max",
+                patches=count,
+                patches_max=count_max,
+            )
         names = sorted(path.name for path in folder.iterdir())
         return [await self._read(folder, name, number) for number, name in enumerate(names, start=1)]
 

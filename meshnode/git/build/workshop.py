@@ -24,7 +24,7 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO, Final
 
-from meshnode.base.errors import Corrupt, MeshError, NotFound, Overloaded
+from meshnode.base.errors import Corrupt, MeshError, NotFound, beyond_limit
 from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.thread_pool import ThreadPool
@@ -182,9 +182,17 @@ class GitWorkshop:
                 size += len(piece)
                 self._bytes_taken += len(piece)
                 if size > self.settings.file_bytes_max:
-                    raise Overloaded("the file is too large", bytes_max=self.settings.file_bytes_max)
+                    raise beyond_limit(
+                        "the file is too large",
+                        setting="operations.file_bytes_max",
+                        bytes_max=self.settings.file_bytes_max,
+                    )
                 if self._bytes_taken > self.settings.bytes_max:
-                    raise Overloaded("the operation brings too much", bytes_max=self.settings.bytes_max)
+                    raise beyond_limit(
+                        "the operation brings too much",
+                        setting="operations.bytes_max",
+                        bytes_max=self.settings.bytes_max,
+                    )
                 self.count(len(piece))
                 data += piece
                 if len(data) > INLINE_BYTES_MAX:

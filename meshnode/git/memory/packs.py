@@ -7,7 +7,7 @@ import re
 from collections.abc import AsyncIterator, Callable, Collection, Iterable
 from typing import Final
 
-from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
+from meshnode.base.errors import Corrupt, InvalidRequest, pack_too_large
 from meshnode.base.ids import ObjectId, RoundId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey
@@ -77,7 +77,7 @@ class _Arrival:
             raise InvalidRequest("pack is closed")
         self._check_space()
         if len(self.data) + len(chunk) > self._pack_bytes_max:
-            raise Overloaded("pack is too large", bytes_max=self._pack_bytes_max)
+            raise pack_too_large(self._pack_bytes_max)
         self.data += chunk
 
 

@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator
 from enum import Enum
 from typing import Final, TypeAlias
 
-from meshnode.base.errors import InvalidRequest, Overloaded
+from meshnode.base.errors import InvalidRequest, beyond_limit
 
 DATA_BYTES_MAX: Final = 65_516
 """Most bytes one packet carries: 65,520 less the length itself."""
@@ -155,7 +155,7 @@ class PacketReader:
             self._parser.feed(chunk)
         self._bytes_left -= _HEAD_BYTES + (0 if isinstance(packet, Marker) else len(packet))
         if self._bytes_left < 0:
-            raise Overloaded("the request is too long", bytes_max=self._bytes_max)
+            raise beyond_limit("the request is too long", bytes_max=self._bytes_max)
         return packet
 
     async def rest(self) -> AsyncIterator[bytes]:

@@ -18,7 +18,7 @@ from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import InvalidRequest, Overloaded
+from meshnode.base.errors import InvalidRequest, beyond_limit
 from meshnode.base.ids import HEAD, ObjectId, RefName, is_zero, parse_object_id, parse_ref_name
 from meshnode.config import PushSettings
 from meshnode.git.process.pktline import FLUSH, Band, Marker, PacketReader, chomp, format_band, format_packet
@@ -172,7 +172,7 @@ async def _read_options(reader: PacketReader) -> tuple[str, ...]:
     while (line := await _read_line(reader)) is not None:
         size += len(line)
         if len(options) == OPTIONS_MAX or size > OPTION_BYTES_MAX:
-            raise Overloaded("too many push options", options_max=OPTIONS_MAX, bytes_max=OPTION_BYTES_MAX)
+            raise beyond_limit("too many push options", options_max=OPTIONS_MAX, bytes_max=OPTION_BYTES_MAX)
         try:
             options.append(line.decode())
         except UnicodeDecodeError as error:

@@ -23,10 +23,11 @@ from meshnode.base.errors import (
     Corrupt,
     InvalidRequest,
     MeshError,
-    Overloaded,
     RefConflict,
     ReplicaBehind,
     RepositoryNotFound,
+    beyond_limit,
+    pack_too_large,
 )
 from meshnode.base.ids import HEAD, SYMBOLIC, Generation, ObjectId
 from meshnode.config import PushSettings
@@ -127,7 +128,7 @@ class GitIngest:
             raise InvalidRequest("pack is closed")
         self._bytes_raw += len(chunk)
         if self._bytes_raw > self._bytes_max:
-            raise Overloaded("pack is too large", bytes_max=self._bytes_max)
+            raise pack_too_large(self._bytes_max)
         if len(self._head) < _HEADER_BYTES:
             self._head += chunk[: _HEADER_BYTES - len(self._head)]
         length = HASH_BYTES[self._quarantine.object_format]
@@ -323,7 +324,7 @@ class GitIngest:
         body_end = self._bytes_raw - HASH_BYTES[self._quarantine.object_format]
         tail_max = min(TAIL_BYTES_MAX, self._bytes_max)
         if pack.stat().st_size - body_end > tail_max:
-            raise Overloaded("pack leaves out too many delta bases", bytes_max=tail_max)
+            raise beyond_limit("pack leaves out too many delta bases", bytes_max=tail_max)
         with pack.open("rb") as file:
             header = file.read(_HEADER_BYTES)
             file.seek(body_end)
@@ -354,7 +355,7 @@ def pack_refusal(stderr: str, bytes_max: int) -> MeshError:
     if lacks_space(stderr):
         return disk_full()
     if "exceeds maximum allowed size" in stderr:
-        return Overloaded("pack is too large", bytes_max=bytes_max)
+        return pack_too_large(bytes_max)
     if refusal := memory_refusal(stderr):
         return refusal
     if damage := stored_damage(stderr):

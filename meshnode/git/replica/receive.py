@@ -17,7 +17,7 @@ import os
 from collections.abc import Callable
 from typing import Final, ParamSpec
 
-from meshnode.base.errors import Corrupt, Fenced, InvalidRequest, MeshError, Overloaded
+from meshnode.base.errors import Corrupt, Fenced, InvalidRequest, MeshError, pack_too_large
 from meshnode.base.ids import parse_object_id
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import on_disk
@@ -55,7 +55,7 @@ class GitReceive:
         if self._fix is not None:
             raise InvalidRequest("pack bytes after the end of the pack")
         if self._pack.size + len(chunk) > self._bytes_max:
-            raise Overloaded("pack is too large", bytes_max=self._bytes_max)
+            raise pack_too_large(self._bytes_max)
         await self._pack.append(chunk)
 
     async def finish(self, fix: PackFix) -> None:

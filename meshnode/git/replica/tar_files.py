@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Final, cast
 
-from meshnode.base.errors import InvalidRequest, Overloaded
+from meshnode.base.errors import InvalidRequest, Overloaded, beyond_limit
 
 FILES_MAX: Final = 1_000_000
 """Loose objects and references are files of their own; a repository with more has to be packed first."""
@@ -97,7 +97,7 @@ def plain_name(name: str) -> str:
 
 def too_much(bytes_max: int) -> Overloaded:
     """The refusal of an archive that unpacks to more."""
-    return Overloaded("the archive unpacks to too much", bytes_max=bytes_max)
+    return beyond_limit("the archive unpacks to too much", bytes_max=bytes_max)
 
 
 def _unpacked(path: Path) -> IO[bytes]:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import InvalidRequest, Overloaded
+from meshnode.base.errors import InvalidRequest, beyond_limit
 from meshnode.base.ids import (
     ObjectId,
     PartitionId,
@@ -81,7 +81,9 @@ class GitUnpacker:
             async for piece in archive:
                 size += len(piece)
                 if size > self._push.pack_bytes_max:
-                    raise Overloaded("the archive is too large", bytes_max=self._push.pack_bytes_max)
+                    raise beyond_limit(
+                        "the archive is too large", setting="push.pack_bytes_max", bytes_max=self._push.pack_bytes_max
+                    )
                 await on_disk(file.write, piece)
         finally:
             await on_disk(file.close)

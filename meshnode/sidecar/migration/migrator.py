@@ -35,6 +35,7 @@ from meshnode.base.errors import (
     RefConflict,
     ReplicaBehind,
     RepositoryExists,
+    is_beyond_limit,
 )
 from meshnode.base.ids import RepositoryName
 from meshnode.core.refs import digest_of
@@ -266,7 +267,7 @@ class Migrator:
                 await self._attempt(move, wait_ms=min(PUSH_WAIT_MS << min(attempt, 10), PUSH_WAIT_MS_MAX))
                 return
             except FOR_THE_MOMENT as error:
-                if attempt + 1 == ATTEMPTS_MAX:
+                if attempt + 1 == ATTEMPTS_MAX or is_beyond_limit(error):
                     raise
                 known = self.table.moves[move.name]
                 if known.reason != str(error):

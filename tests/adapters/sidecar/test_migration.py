@@ -15,6 +15,7 @@ import pytest
 
 from meshnode.base.errors import InvalidRequest, MeshError, NotServed, ReplicaBehind, RepositoryExists
 from meshnode.catalog.memory import MemoryCatalog
+from meshnode.config import PushSettings
 from meshnode.engine.ground.system import SystemClock
 from meshnode.sidecar.foreign.hold import folder_modes, is_held, take_hold
 from meshnode.sidecar.migration.gate import WriteGate
@@ -24,6 +25,7 @@ from meshnode.sidecar.switchboard import Switchboard
 from meshnode.v1 import migration_pb2, operation_pb2, ref_pb2, repository_pb2
 from tests.adapters.sidecar.foreign import (
     commit,
+    config_of,
     fail_below,
     git,
     make_bare,
@@ -74,6 +76,23 @@ async def test_more_references_than_one_write_takes_move_too_and_each_object_tra
         assert listed.split() == git("show-ref", cwd=bare).split()
         sent_bytes = sidecar.parts.rate.sent_bytes
     assert sent_bytes < 1.2 * sum(file.stat().st_size for file in bare.glob("objects/??/*"))
+
+
+async def test_what_is_larger_than_the_cluster_takes_is_sent_once_and_stays_with_the_setting(tmp_path, monkeypatch):
+    def small_packs(*arguments):
+        return replace(config_of(*arguments), push=PushSettings(pack_bytes_max=100_000))
+
+    monkeypatch.setattr("tests.adapters.sidecar.foreign.config_of", small_packs)
+    bare = make_bare(tmp_path / "repos" / "team" / "app.git")
+    for _ in range(3):
+        commit(bare, "main", os.urandom(30_000).hex())
+    async with (
+        running_cluster(tmp_path / "n1") as access,
+        running_sidecar(tmp_path / "repos", tmp_path / "data", cluster=access) as sidecar,
+    ):
+        told = await moved(sidecar, state="stayed")
+        assert "push.pack_bytes_max" in told["team/app"].reason
+        assert sidecar.parts.rate.sent_bytes < 250_000
 
 
 async def test_a_repository_moves_while_people_work_and_comes_back_with_what_they_did(tmp_path):

@@ -17,8 +17,10 @@ from meshnode.base.errors import (
     Overloaded,
     PeerUnavailable,
     RefConflict,
+    pack_too_large,
 )
 from meshnode.base.ids import NodeId
+from meshnode.cli.outcome import advice_of
 from meshnode.wire.status import (
     ERROR_KEY,
     PUSHBACK_KEY,
@@ -26,6 +28,7 @@ from meshnode.wire.status import (
     error_from_call,
     error_of,
     is_turned_away,
+    packed_error,
     promises_nothing_written,
     status_of,
 )
@@ -112,6 +115,14 @@ def test_error_that_contradicts_its_code_is_not_believed() -> None:
 @pytest.mark.parametrize("code", [grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN, grpc.StatusCode.DEADLINE_EXCEEDED])
 def test_foreign_answer_that_promises_nothing_is_no_promise(code: grpc.StatusCode) -> None:
     assert not promises_nothing_written(error_of(code, "", {}))
+
+
+def test_what_is_too_large_everywhere_is_sent_to_no_other_node() -> None:
+    error = pack_too_large(7)
+    status = status_of(error)
+    arrived = error_of(status.code, status.detail, {ERROR_KEY: packed_error(status)})
+    assert (type(arrived), is_turned_away(arrived)) == (Overloaded, False)
+    assert "raise that setting" in advice_of(arrived)
 
 
 def test_caller_is_turned_away_by_what_another_node_may_not_suffer_from() -> None:
