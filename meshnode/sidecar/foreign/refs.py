@@ -18,6 +18,7 @@ from typing import Final
 from meshnode.base.errors import Corrupt, InvalidRequest
 from meshnode.base.ids import (
     HEAD,
+    REF_NAME_BYTES_MAX,
     SYMBOLIC,
     ObjectId,
     RefName,
@@ -41,6 +42,7 @@ _HEX: Final = {
     "sha256": re.compile(r"[0-9a-f]{64}(?=\s|\Z)"),
     EITHER_FORMAT: re.compile(r"(?:[0-9a-f]{64}|[0-9a-f]{40})(?=\s|\Z)"),
 }
+_NO_UTF8: Final = re.compile("[\udc80-\udcff]")
 _FORMAT: Final = "%(objectname) %(refname)%00%(symref)"
 REFS_BYTES_MAX: Final = 1 << 30
 
@@ -57,6 +59,15 @@ class FoundRefs:
     """References that may be to annotated tags."""
     passed_over: list[str] = field(default_factory=list)
     """References that git would not show either, each with the reason."""
+    unfit: list[str] = field(default_factory=list)
+    """Names that git has and no repository here can: they are no UTF-8, or too long."""
+
+    def leave_out(self, name: str, reason: str) -> None:
+        """Note a reference that is not among `refs`."""
+        if _NO_UTF8.search(name) or len(name.encode()) > REF_NAME_BYTES_MAX:
+            self.unfit.append(name)
+        else:
+            self.passed_over.append(f"{name}: {reason}")
 
 
 async def read_references(commands: GitCommands, view: View) -> FoundRefs:
@@ -81,7 +92,7 @@ def read_files(git_dir: Path, object_format: str) -> FoundRefs:
         if value is None:
             found.passed_over.append(f"{name}: it holds no object id")
         elif reason := _objection(name):
-            found.passed_over.append(f"{name}: {reason}")
+            found.leave_out(name, reason)
         else:
             found.refs[name] = value
             if symbolic_target(value) is None and not name.startswith("refs/heads/"):
@@ -114,7 +125,7 @@ async def read_by_git(commands: GitCommands, view: View) -> FoundRefs:
         oid, _, text = value.partition(" ")
         name = RefName(text)
         if reason := _objection(name):
-            found.passed_over.append(f"{text!a}: {reason}")
+            found.leave_out(text, reason)
         elif target:
             found.refs[name] = symbolic(RefName(target))
         else:
@@ -207,7 +218,7 @@ def _read_packed(
         if text in hidden:
             continue
         if reason := _objection(text):
-            found.passed_over.append(f"{text!a}: {reason}")
+            found.leave_out(text, reason)
             continue
         name = text
         found.refs[name] = RefValue(value[0])

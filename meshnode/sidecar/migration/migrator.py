@@ -51,7 +51,7 @@ from meshnode.sidecar.foreign.repositories import usable_name
 from meshnode.sidecar.foreign.view import View, Views
 from meshnode.sidecar.migration.copier import Copier
 from meshnode.sidecar.migration.copies import Copies
-from meshnode.sidecar.migration.survey import Surveyor, content_of, second_names
+from meshnode.sidecar.migration.survey import Surveyor, check_no_obstacle, content_of, second_names
 from meshnode.sidecar.migration.switch import PUSH_WAIT_MS, Switch
 from meshnode.sidecar.migration.table import IN_CLUSTER, UNDER_WAY, Control, Move, MoveTable, State
 from meshnode.telemetry.logs import logger
@@ -321,8 +321,9 @@ class Migrator:
         notes = tuple(note.text for note in survey.notes if not note.is_obstacle)
         move = replace(move, state=State.COPYING, size_bytes=survey.size_bytes, notes=notes)
         self.table.note(move)
-        if survey.content is None or survey.view is None or not survey.is_movable:
-            raise InvalidRequest("; ".join(note.text for note in survey.notes if note.is_obstacle))
+        check_no_obstacle(survey.notes)
+        assert survey.content is not None
+        assert survey.view is not None
         lender = self.table.moves.get(RepositoryName(move.lender))
         source = lender.name if lender is not None and await self._copies.has_one(lender) else None
         try:

@@ -16,6 +16,7 @@ from typing import Final
 from meshnode.base.errors import InvalidRequest, MeshError
 from meshnode.base.ids import (
     HEAD,
+    REF_NAME_BYTES_MAX,
     ObjectId,
     RefName,
     RefValue,
@@ -38,6 +39,7 @@ LOOSE_MANY: Final = 10_000
 """Loose objects from which on a copy is noticeably slower than after a `git gc`."""
 SHOWN_MAX: Final = 5
 REFTABLE: Final = "its references are no files; make them such with `git refs migrate --ref-format=files`"
+LFS: Final = "files in Git LFS stay where they are; clients find them there by `lfs.url`"
 _USUAL: Final = frozenset(
     {
         "core.repositoryformatversion",
@@ -134,7 +136,7 @@ class Surveyor:
             content = content_of(found)
             notes += content.notes
             if not are_objects_read:
-                notes += await self._missing(view, content)
+                notes += await self._missing(view, content) + await self._large_files(view, content)
         except MeshError as error:
             notes.append(Note(f"it cannot be read: {error}", is_obstacle=True))
             return Survey(place=place, size_bytes=size, borrows_from=borrowed, notes=_told(notes))
@@ -148,6 +150,14 @@ class Surveyor:
             view=view if are_objects_read else None,
             content=content if are_objects_read else None,
         )
+
+    async def _large_files(self, view: View, content: Content) -> list[Note]:
+        """Whether the default branch says that Git LFS has files of it."""
+        tip = content.refs.get(content.default_branch or HEAD)
+        if tip is None:
+            return []
+        args = ["grep", "--quiet", "--fixed-strings", "filter=lfs", tip, "--", ".gitattributes"]
+        return [] if (await self._commands.run(args, git_dir=view.place)).returncode else [Note(LFS)]
 
     async def _missing(self, view: View, content: Content) -> list[Note]:
         """References whose objects are not there."""
@@ -170,6 +180,12 @@ class Surveyor:
         return [
             Note(f"objects are missing of {_some(lost)}; restore them, or delete these references", is_obstacle=True)
         ]
+
+
+def check_no_obstacle(notes: Iterable[Note]) -> None:
+    """Raises InvalidRequest: one of them keeps the repository where it is."""
+    if obstacles := [note.text for note in notes if note.is_obstacle]:
+        raise InvalidRequest("; ".join(obstacles))
 
 
 def second_names(places: Iterable[Place]) -> dict[str, Note]:
@@ -207,6 +223,9 @@ def content_of(found: FoundRefs) -> Content:
         notes.append(Note(f"{_some(private)} are git's own notes for one place and are left out"))
     if found.passed_over:
         notes.append(Note(f"git itself passes over {_some(found.passed_over)}; left out"))
+    if found.unfit:
+        text = f"a cluster takes no names that are not UTF-8, or above {REF_NAME_BYTES_MAX} bytes; rename {_some(found.unfit)}"
+        notes.append(Note(text, is_obstacle=True))
     head = found.refs[HEAD]
     target = symbolic_target(head)
     if target is not None and target.startswith(BRANCHES):
@@ -248,6 +267,8 @@ def _look_at_files(path: Path) -> tuple[int, list[Note]]:
         notes.append(
             Note("its history is cut off (shallow); complete it with `git fetch --unshallow`", is_obstacle=True)
         )
+    if is_there(path / "info" / "grafts"):
+        notes.append(Note("info/grafts stays behind; history moves as its commits have it, and must be whole"))
     if packs:
         notes.append(
             Note("it is a partial clone and lacks objects; complete it with `git fetch --refetch`", is_obstacle=True)

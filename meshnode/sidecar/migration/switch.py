@@ -31,7 +31,7 @@ from meshnode.sidecar.foreign.refs import read_references
 from meshnode.sidecar.foreign.view import View
 from meshnode.sidecar.migration.copier import Copier
 from meshnode.sidecar.migration.gate import WriteGate
-from meshnode.sidecar.migration.survey import content_of
+from meshnode.sidecar.migration.survey import check_no_obstacle, content_of
 from meshnode.sidecar.migration.table import Move, MoveTable, State
 from meshnode.sidecar.migration.undone_refs import write_undone
 from meshnode.v1 import repository_pb2
@@ -80,6 +80,7 @@ class Switch:
 
         Raises:
             Overloaded: somebody writes just now; try again. RefConflict: the copy differs, which another copy may mend.
+            InvalidRequest: it has got a reference that cannot move.
         """
         began_ms = self._clock.monotonic_ms()
         async with self._gate.held(move.name, wait_ms=wait_ms):
@@ -90,6 +91,7 @@ class Switch:
             try:
                 await on_disk(self._take_hold, view)
                 content = content_of(await read_references(self._commands, view))
+                check_no_obstacle(content.notes)
                 wanted = content.refs
                 if HEAD not in wanted:  # where it leads to no branch, the copy has one of its own
                     wanted = {**wanted, HEAD: (await self._copier.references(move.name))[HEAD]}

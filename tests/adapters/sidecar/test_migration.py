@@ -20,6 +20,7 @@ from meshnode.engine.ground.system import SystemClock
 from meshnode.sidecar.foreign.hold import folder_modes, is_held, take_hold
 from meshnode.sidecar.migration.gate import WriteGate
 from meshnode.sidecar.migration.migrator import SMALL_BYTES_MAX, SMALL_PER_PLACE
+from meshnode.sidecar.migration.switch import Switch
 from meshnode.sidecar.migration.table import Move, MoveTable, State
 from meshnode.sidecar.switchboard import Switchboard
 from meshnode.v1 import migration_pb2, operation_pb2, ref_pb2, repository_pb2
@@ -93,6 +94,22 @@ async def test_what_is_larger_than_the_cluster_takes_is_sent_once_and_stays_with
         told = await moved(sidecar, state="stayed")
         assert "push.pack_bytes_max" in told["team/app"].reason
         assert sidecar.parts.rate.sent_bytes < 250_000
+
+
+async def test_a_branch_that_cannot_move_keeps_its_repository_though_it_comes_late(tmp_path, monkeypatch):
+    bare, there = make_bare(tmp_path / "repos" / "team" / "app.git"), Switch.there
+
+    async def after_a_push(*args, **options):
+        await asyncio.to_thread(git, "branch", os.fsdecode(b"caf\xe9"), cwd=bare)
+        return await there(*args, **options)
+
+    monkeypatch.setattr(Switch, "there", after_a_push)
+    async with (
+        running_cluster(tmp_path / "n1") as access,
+        running_sidecar(tmp_path / "repos", tmp_path / "data", cluster=access) as sidecar,
+    ):
+        assert "not UTF-8" in (await moved(sidecar, state="stayed"))["team/app"].reason
+    assert not is_held(bare)
 
 
 async def test_a_repository_moves_while_people_work_and_comes_back_with_what_they_did(tmp_path):

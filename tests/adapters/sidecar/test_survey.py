@@ -77,6 +77,30 @@ def old_names(path):
     git("symbolic-ref", "refs/remotes/origin/HEAD", "refs/heads/main", cwd=path)
 
 
+def latin_name(path):
+    make_bare(path)
+    git("branch", os.fsdecode(b"caf\xe9"), cwd=path)
+
+
+def long_packed_name(path):
+    make_bare(path)
+    git("tag", "/".join(["x" * 200] * 6), cwd=path)
+    git("pack-refs", "--all", cwd=path)
+
+
+def with_lfs(path):
+    make_bare(path)
+    blob = git("hash-object", "-w", "--stdin", cwd=path, stdin="*.psd filter=lfs diff=lfs merge=lfs -text\r\n")
+    tree = git("mktree", cwd=path, stdin=f"100644 blob {blob}\t.gitattributes\n")
+    git("update-ref", "refs/heads/main", git("commit-tree", "-m", "lfs", tree, cwd=path), cwd=path)
+
+
+def grafted(path):
+    make_bare(path, commits=2)
+    (path / "info").mkdir(exist_ok=True)
+    (path / "info" / "grafts").write_text(git("rev-parse", "main", cwd=path) + "\n")
+
+
 def from_the_future(path):
     make_bare(path)
     git("config", "core.repositoryformatversion", "1", cwd=path)
@@ -103,6 +127,10 @@ def without_settings(path):
         (locked, True, "packed-refs.lock: git is at work, or was killed"),
         (damaged, False, "OBSTACLE objects are missing of refs/heads/main"),
         (old_names, True, "refs/heads/old~name"),
+        (latin_name, False, r"not UTF-8, or above 1024 bytes; rename refs/heads/caf\udce9"),
+        (long_packed_name, False, "rename refs/tags/xxx"),
+        (with_lfs, True, "Git LFS"),
+        (grafted, True, "info/grafts stays behind"),
         (from_the_future, False, "a newer one may"),
         (without_settings, True, ""),
     ],
