@@ -31,6 +31,8 @@ RefsDigest = NewType("RefsDigest", str)
 HEAD: Final = RefName("HEAD")
 SYMBOLIC: Final = "ref:"
 
+BLANKS: Final = " \t\n\r\v\f"
+"""What may stand around a name in git's files. Python's own idea of space has letters that names may have, as U+00A0."""
 REF_NAME_BYTES_MAX: Final = 1024
 """Longest name of a reference: below the 4,096 bytes of PATH_MAX with room for the data directory, and below a
 pkt-line."""

@@ -210,7 +210,7 @@ def alternates_of(repository: Path) -> list[Path]:
     """Object directories that a repository shares, absolute."""
     objects = repository / "objects"
     data = read_file(objects / "info" / "alternates") or b""
-    lines = os.fsdecode(data).splitlines()
+    lines = map(os.fsdecode, data.splitlines())
     return [Path(os.path.normpath(objects / line)) for line in lines if line and not line.startswith("#")]
 
 

@@ -78,7 +78,7 @@ async def read_advertisement(chunks: AsyncIterator[bytes]) -> Advertisement:
 
 def _parse_advertisement(lines: Sequence[bytes]) -> Advertisement:
     first, _, told = lines[0].partition(b"\0")
-    capabilities = told.decode(errors="replace").split()
+    capabilities = [word.decode(errors="replace") for word in told.split()]
     if not told or _NEEDED not in capabilities:
         raise RemoteUnavailable("the other server does not speak Git's smart protocol as needed")
     facts = dict(text.partition("=")[::2] for text in capabilities if "=" in text and not text.startswith("symref="))

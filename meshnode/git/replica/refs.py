@@ -21,6 +21,7 @@ from typing import Final
 
 from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
 from meshnode.base.ids import (
+    BLANKS,
     HEAD,
     SYMBOLIC,
     ObjectId,
@@ -263,13 +264,13 @@ def _check_utf8(name: str) -> None:
 
 def _read_text(path: Path) -> str | None:
     data = read_file(path)
-    return None if data is None else data.decode("ascii" if b"ref:" not in data else "utf-8", "replace").rstrip()
+    return None if data is None else data.decode("ascii" if b"ref:" not in data else "utf-8", "replace").rstrip(BLANKS)
 
 
 def _parse_value(text: str, hex_id: re.Pattern[str], name: RefName) -> RefValue:
     if text.startswith(SYMBOLIC):
         try:
-            return symbolic(parse_ref_name(text[len(SYMBOLIC) :].strip()))
+            return symbolic(parse_ref_name(text[len(SYMBOLIC) :].strip(BLANKS)))
         except InvalidRequest as error:
             raise Corrupt("symbolic reference leads to no name", ref=name, value=ascii(text)[:80]) from error
     if not hex_id.match(text):

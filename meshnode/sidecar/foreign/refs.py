@@ -17,6 +17,7 @@ from typing import Final
 
 from meshnode.base.errors import Corrupt, InvalidRequest
 from meshnode.base.ids import (
+    BLANKS,
     HEAD,
     REF_NAME_BYTES_MAX,
     SYMBOLIC,
@@ -120,8 +121,8 @@ async def read_by_git(commands: GitCommands, view: View) -> FoundRefs:
             "git on this machine cannot read the repository's references; a newer one may", detail="".join(complaint)
         )
     found = FoundRefs()
-    for line in listed.stdout.decode("utf-8", "surrogateescape").splitlines():
-        value, _, target = line.partition("\0")
+    for line in listed.stdout.splitlines():
+        value, _, target = line.decode("utf-8", "surrogateescape").partition("\0")
         oid, _, text = value.partition(" ")
         name = RefName(text)
         if reason := _objection(name):
@@ -133,7 +134,7 @@ async def read_by_git(commands: GitCommands, view: View) -> FoundRefs:
             if not name.startswith("refs/heads/"):
                 found.unpeeled[name] = ObjectId(oid)
     if head.returncode == 0:
-        found.refs[HEAD] = symbolic(RefName(head.stdout.decode().strip()))
+        found.refs[HEAD] = symbolic(RefName(head.stdout.strip().decode("utf-8", "surrogateescape")))
     else:
         detached = await commands.run(["rev-parse", "--verify", HEAD], git_dir=view.git_dir, environment=environment)
         if detached.returncode != 0:
@@ -189,7 +190,7 @@ def _read_text(path: Path) -> str | None:
 def _value_of(text: str, hex_id: re.Pattern[str]) -> RefValue | None:
     """None for nothing that git takes."""
     if text.startswith(SYMBOLIC):
-        target = text[len(SYMBOLIC) :].strip()
+        target = text[len(SYMBOLIC) :].strip(BLANKS)
         return symbolic(RefName(target)) if target.startswith("refs/") else None
     value = hex_id.match(text)
     return None if value is None or is_zero(value[0]) else RefValue(value[0])

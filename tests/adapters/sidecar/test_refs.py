@@ -38,6 +38,11 @@ async def test_loose_packed_symbolic_and_detached_references_are_those_that_git_
     assert (await both_ways(repository, tmp_path)).refs[HEAD] == found.refs["refs/heads/main"]
 
 
+async def test_spaces_beyond_ascii_are_part_of_a_name(tmp_path):
+    repository = make_bare(tmp_path / "a.git", branch="a\u2028b\u00a0")
+    assert (await both_ways(repository, tmp_path)).refs[HEAD] == "ref:refs/heads/a\u2028b\u00a0"
+
+
 async def test_what_git_passes_over_is_passed_over_and_told(tmp_path):
     repository = make_bare(tmp_path / "a.git")
     (repository / "refs" / "heads" / "empty").write_text("")

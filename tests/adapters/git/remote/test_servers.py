@@ -232,3 +232,9 @@ async def test_a_pack_that_does_not_come_whole_is_told_with_the_reason(tmp_path,
         found = RemoteRepository(url=server.url("a.git"), object_format="sha1", references={}, default_branch=None)
         with pytest.raises(RemoteUnavailable, match=words):
             [data async for data in remotes().fetch(found, [OID.decode()], ())]
+
+
+async def test_the_default_branch_may_have_a_space_beyond_ascii(root: Path) -> None:
+    git("branch", "-m", "develop", "a\u00a0b", cwd=root / "team/work.git")
+    async with serving(GitServer(root)) as server:
+        assert (await remotes().look(server.url("team/work.git"))).default_branch == "refs/heads/a\u00a0b"
