@@ -282,6 +282,7 @@ class GitCommands:
             "GIT_CONFIG_NOSYSTEM": "1",
             "GIT_CONFIG_GLOBAL": os.devnull,
             "GIT_TERMINAL_PROMPT": "0",
+            "GIT_NO_REPLACE_OBJECTS": "1",  # a client's private view, which whoever may push can set
             "GIT_CONFIG_COUNT": str(len(self._config) + len(config)),
         }
         for number, setting in enumerate((*self._config, *config)):

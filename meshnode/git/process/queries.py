@@ -21,14 +21,13 @@ from meshnode.git.process.priority import standing_back
 
 PLAIN: Final[Mapping[str, str]] = MappingProxyType(
     {
-        "GIT_NO_REPLACE_OBJECTS": "1",
         "GIT_GRAFT_FILE": "/dev/null",
         "GIT_OPTIONAL_LOCKS": "0",
         "GIT_ATTR_NOSYSTEM": "1",
         "TZ": "UTC0",
     }
 )
-"""Objects as they are: replace references and grafts are a client's private view, and differ from replica to replica;
+"""Objects as they are: grafts are a client's private view, and differ from replica to replica;
 this machine's attributes are not the repository's, nor is its time zone, which a zip archive would have."""
 FROM_OBJECTS_ALONE: Final = ("core.commitGraph=false", "pack.useBitmaps=false")
 """For packs that become copies of a repository: by a damaged commit graph or bitmap git leaves objects out, and says nothing."""

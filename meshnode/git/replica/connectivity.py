@@ -24,7 +24,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncGenerator, Collection, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -65,7 +65,7 @@ class Connectivity:
 
     commands: GitCommands
     git_dir: Path
-    environment: dict[str, str]
+    environment: dict[str, str] = field(default_factory=dict)
 
     async def check(
         self, tips: Collection[ObjectId], pack: NewPack | None, references: Collection[str]

@@ -33,7 +33,6 @@ class FarAncestors:
         connectivity = Connectivity(
             commands=replicas.commands,
             git_dir=replicas.layout.repository(key),
-            environment={"GIT_NO_REPLACE_OBJECTS": "1"},
         )
         try:
             async with asyncio.timeout(TIME_MS / 1_000), self._places:

@@ -52,7 +52,6 @@ NEAR_TIPS_MAX: Final = 128
 """Targets of one round that are looked for near the tips before git is asked."""
 _BYTES_PER_ITEM: Final = 1 << 10
 """Bytes that `in_background` counts as one item when a pack is hashed: a megabyte is hashed on the loop."""
-_PLAIN: Final = {"GIT_NO_REPLACE_OBJECTS": "1"}
 
 
 class GitPackStore:
@@ -217,7 +216,6 @@ class GitPackStore:
         process = await self._commands.open(
             ["pack-objects", "--revs", "--thin", "--stdout", "--delta-base-offset", f"--window={WINDOW}", "-q"],
             git_dir=self._replicas.layout.repository(key),
-            environment=_PLAIN,
             deadline_ms=PACK_DEADLINE_MS,
             config=FROM_OBJECTS_ALONE,
         )
@@ -254,7 +252,6 @@ class GitPackStore:
             ["cat-file", "--batch-check=%(objectname)", "--buffer"],
             git_dir=git_dir,
             stdin="".join(f"{oid}\n" for oid in oids).encode(),
-            environment=_PLAIN,
             stdout_bytes_max=100 * len(oids) + 4096,
         )
         answers = completed.stdout.decode(errors="replace").split("\n")
@@ -278,7 +275,7 @@ class GitPackStore:
         completed = await self._commands.run(
             ["merge-base", "--is-ancestor", ancestor, descendant],
             git_dir=git_dir,
-            environment=_PLAIN if path is None else quarantine_environment(path, git_dir),
+            environment={} if path is None else quarantine_environment(path, git_dir),
             deadline_ms=ANCESTRY_MS,
         )
         stderr = completed.stderr.decode(errors="replace")
@@ -297,9 +294,7 @@ class GitPackStore:
         refs = (await self._replicas.snapshot(key)).refs
         known: set[str] = set(refs.values())
         branches: set[str] = {value for name, value in refs.items() if name.startswith("refs/heads/")}
-        connectivity = Connectivity(
-            commands=self._commands, git_dir=self._replicas.layout.repository(key), environment=_PLAIN
-        )
+        connectivity = Connectivity(commands=self._commands, git_dir=self._replicas.layout.repository(key))
         await connectivity.check_commits(set(commits) - branches)
         unnamed = set(tips) - known
         _, head = resolve(refs, HEAD)

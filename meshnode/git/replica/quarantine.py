@@ -11,7 +11,6 @@ import os
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import ObjectId, RoundId
@@ -22,8 +21,6 @@ from meshnode.git.disk.layout import write_skeleton
 from meshnode.git.replica.former_lenders import former_lenders, leave_out_damaged
 from meshnode.git.replica.frozen import freeze
 from meshnode.git.replica.replica_files import ReplicaFiles
-
-_READ_RULES: Final = {"GIT_NO_REPLACE_OBJECTS": "1"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +81,6 @@ class Quarantine:
 def quarantine_environment(path: Path, git_dir: Path) -> dict[str, str]:
     """`Quarantine.environment` of the quarantine at `path`, for a repository that exists."""
     return {
-        **_READ_RULES,
         "GIT_OBJECT_DIRECTORY": str(path / "objects"),
         "GIT_ALTERNATE_OBJECT_DIRECTORIES": _quoted(git_dir / "objects"),
     }

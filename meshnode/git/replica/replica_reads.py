@@ -231,7 +231,6 @@ class GitReplicaReader:
         process = await self._replicas.commands.open(
             ["rev-list", "--objects", "--no-object-names", "--stdin"],
             git_dir=self._replicas.layout.repository(key),
-            environment={"GIT_NO_REPLACE_OBJECTS": "1"},
             deadline_ms=_SLOW_MS,
             is_question=True,
         )

@@ -110,7 +110,6 @@ async def peel(
         ["cat-file", "--batch-check=%(objectname)", "--buffer"],
         git_dir=git_dir,
         stdin=await in_background(len(values), _question, values.values()),
-        environment={"GIT_NO_REPLACE_OBJECTS": "1"},
     )
     if completed.returncode != 0 or completed.stdout.count(b"\n") != len(values):
         raise Corrupt("git cannot look up objects", detail=completed.stderr.decode(errors="replace")[-500:])

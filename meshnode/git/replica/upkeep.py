@@ -268,7 +268,7 @@ class GitUpkeep:
                     args,
                     git_dir=seen or git_dir,
                     stdin=stdin,
-                    environment={"GIT_NO_REPLACE_OBJECTS": "1", **(environment or {})},
+                    environment=environment or {},
                     deadline_ms=deadline_ms,
                     config=_CONFIG,
                     niceness=niceness,

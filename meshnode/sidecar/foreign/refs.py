@@ -107,7 +107,7 @@ def read_files(git_dir: Path, object_format: str) -> FoundRefs:
 
 async def read_by_git(commands: GitCommands, view: View) -> FoundRefs:
     """References as git lists them, wherever they are kept."""
-    environment = {**view.environment, "GIT_NO_REPLACE_OBJECTS": "1"}
+    environment = view.environment
     listed = await commands.run(
         ["for-each-ref", f"--format={_FORMAT}"],
         git_dir=view.git_dir,

@@ -168,7 +168,6 @@ class Surveyor:
             ["cat-file", "--batch-check=%(objecttype)", "--buffer"],
             git_dir=view.place,
             stdin="".join(f"{oid}\n" for oid in objects.values()).encode(),
-            environment={"GIT_NO_REPLACE_OBJECTS": "1"},
         )
         answers = done.stdout.decode(errors="replace").splitlines()
         if done.returncode != 0 or len(answers) != len(objects):

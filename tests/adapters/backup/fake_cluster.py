@@ -17,7 +17,9 @@ CLUSTER_ID = "c" * 32
 
 
 def git(path: Path, *args: str, stdin: bytes = b"") -> bytes:
-    return subprocess.run(["git", *args], cwd=path, input=stdin, capture_output=True, check=True).stdout
+    return subprocess.run(
+        ["git", "--no-replace-objects", *args], cwd=path, input=stdin, capture_output=True, check=True
+    ).stdout
 
 
 @dataclass
@@ -113,13 +115,18 @@ class FakeCluster:
         references = repository.references()
         if not references:
             return
-        lines = [f"-{oid} \n" for oid in known] + [f"{oid} {ref}\n" for ref, oid in references.items()]
+        lines = [f"-{oid} \n" for oid in known if self._is_commit(repository, oid)] + [
+            f"{oid} {ref}\n" for ref, oid in references.items()
+        ]
         yield backup_pb2.ReadRepositoryResponse(data="".join(["# v2 git bundle\n", *lines, "\n"]).encode())
         if self.failures.get(name):
             raise self.failures[name].pop(0)
         wanted = "".join([f"{oid}\n" for oid in references.values()] + [f"^{oid}\n" for oid in known])
         pack = git(repository.path, "pack-objects", "--revs", "--thin", "--stdout", "-q", stdin=wanted.encode())
         yield backup_pb2.ReadRepositoryResponse(data=pack)
+
+    def _is_commit(self, repository: Repository, oid: str) -> bool:
+        return git(repository.path, "cat-file", "--batch-check=%(objecttype)", stdin=oid.encode()) == b"commit\n"
 
     async def describe(self) -> dict[str, Any]:
         return {"settings": {"backup.target": "/b", "scrub.slots": "2"}, "applications": []}

@@ -17,7 +17,7 @@ from meshnode.backup.order import Order
 from meshnode.backup.rebuild import NoRoom, Rebuilder
 from meshnode.base.errors import Corrupt, MeshError
 from meshnode.git.process.command import Completed, GitCommands
-from tests.adapters.backup.fake_cluster import FakeCluster
+from tests.adapters.backup.fake_cluster import FakeCluster, git
 
 
 async def test_what_a_killed_worker_left_goes_and_no_room_is_no_damage(
@@ -83,3 +83,15 @@ async def test_no_room_for_references_is_no_damage(cluster, storage, back_up, tm
     with full, pytest.raises(NoRoom):
         async with Rebuilder(storage, GitCommands(), tmp_path).rebuilt(saved, 1):
             pass
+
+
+async def test_replace_references_are_saved_and_not_obeyed(cluster, storage, back_up, tmp_path):
+    repository = cluster.add("a/one")
+    tip, tree = git(repository.path, "rev-parse", "main", "main^{tree}").decode().split()
+    cluster.commit("a/one", "other")
+    git(repository.path, "update-ref", f"refs/replace/{tip}", tree)
+    await back_up()
+    cluster.commit("a/one", "other")
+    (saved,) = await Library(storage).repositories(await back_up())
+    async with Rebuilder(storage, GitCommands(), tmp_path).rebuilt(saved, 2) as rebuilt:
+        assert rebuilt.references[f"refs/replace/{tip}"] == tree
