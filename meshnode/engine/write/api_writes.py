@@ -387,6 +387,8 @@ class ApiWrites:
         except RepositoryNotFound:
             raise refusal from None
         key = record.key
+        if self.writer.replicas.activity.is_damaged(key):
+            raise refusal
         await self.writer.replicas.settle(key, record)  # the round may be voted for here, and not applied yet
         done = await self.writer.replicas.disk.reader.find_request(key, request.request_key, request.actor)
         if done is None:
