@@ -408,7 +408,7 @@ def test_gits_last_words_tell_a_full_disk_and_a_large_pack_from_a_bad_one() -> N
 
     assert isinstance(full, Overloaded)
     assert isinstance(large, Overloaded)
-    assert large.fields == {"bytes_max": 10}
+    assert large.fields == {"bytes_max": 10, "setting": "push.pack_bytes_max", "is_final": True}
     assert (type(bad), bad.message) == (
         InvalidRequest,
         "git refused the pack: object 1: bad; fsck error in packed object",
