@@ -10,6 +10,7 @@ and the living one is kept under another.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 from collections.abc import AsyncIterator, Sequence
@@ -189,14 +190,14 @@ class Restorer:
             await self.source.repository.get(repository_pb2.GetRequest(name=name))
             raise RepositoryExists("the name is taken", name=name)  # now, and not after an hour
         waiting = self._beside(name, "restored")
-        node = NodeId((await self._upload(waiting, head, rebuilt.bundle(there))).position.node)
         try:
+            node = NodeId((await self._upload(waiting, head, rebuilt.bundle(there))).position.node)
             for start in range(0, len(rest), COMMANDS_MAX):
                 some = rest[start : start + COMMANDS_MAX]
                 await self.source.push(node, waiting, rebuilt.push(some, there))
                 there = refs_after(there, some)
             return await self._rename(waiting, name)
-        except MeshError:
+        except (MeshError, asyncio.CancelledError):
             with contextlib.suppress(MeshError):
                 await self.source.repository.delete(repository_pb2.DeleteRequest(name=waiting, purge=True))
             raise

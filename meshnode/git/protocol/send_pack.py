@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
-from meshnode.base.errors import InvalidRequest, RefConflict
+from meshnode.base.errors import InvalidRequest, OutcomeUnknown, RefConflict
 from meshnode.base.ids import zero_oid
 from meshnode.core.refs import RefEdit
 from meshnode.git.process.pktline import Marker, PacketReader, format_packet
@@ -31,16 +31,21 @@ async def check_report(answer: AsyncIterator[bytes]) -> None:
 
     Raises:
         InvalidRequest: the objects were refused. RefConflict: references were (field `refused`).
+        OutcomeUnknown: it is no report.
     """
     report = PacketReader(answer, bytes_max=REPORT_BYTES_MAX)
     refused: list[str] = []
+    is_report, line = False, ""
     while (packet := await report.read()) is not None and packet is not Marker.FLUSH:
         line = packet.decode(errors="replace").strip() if isinstance(packet, bytes) else ""
         if line.startswith("unpack ") and line != "unpack ok":
             raise InvalidRequest("the cluster refused the objects", detail=line.removeprefix("unpack ")[:300])
+        is_report |= line == "unpack ok"
         if line.startswith("ng "):
             refused.append(line.removeprefix("ng "))
     async for _ in answer:
         continue
+    if not is_report:
+        raise OutcomeUnknown("the cluster does not say what became of a push", detail=line[:300])
     if refused:
         raise RefConflict("the cluster refused references", refused="; ".join(refused)[:300])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from unittest.mock import patch
 
 import pytest
@@ -12,9 +13,12 @@ from meshnode.backup.library import Library
 from meshnode.backup.rebuild import Rebuilder
 from meshnode.backup.restore import Restorer
 from meshnode.backup.source import ClusterSource
-from meshnode.base.errors import Corrupt, RefConflict, RepositoryExists
+from meshnode.base.errors import Corrupt, OutcomeUnknown, RefConflict, RepositoryExists
+from meshnode.base.iterators import once
 from meshnode.engine.ground.system import SystemClock, SystemEntropy
 from meshnode.git.process.command import GitCommands
+from meshnode.git.process.pktline import format_packet
+from meshnode.git.protocol.send_pack import check_report
 from meshnode.v1 import repository_config_pb2, repository_pb2
 from tests.adapters.backup.fake_cluster import git
 from tests.adapters.sidecar.foreign import running_cluster
@@ -75,6 +79,26 @@ async def test_a_push_that_is_refused_leaves_no_repository(restorer, saved, monk
     monkeypatch.setattr(restorer.source, "push", after_somebody_else)
     with pytest.raises(RefConflict, match="refused references"):
         await restorer.restore(saved, NAME)
+    assert await restorer.source.list_repositories() == []
+
+
+@pytest.mark.parametrize("answer", [b"", b"0000", format_packet(b"ERR fetch to see\n")])
+async def test_a_push_without_a_report_gives_no_repository_its_name(restorer, saved, monkeypatch, answer):
+    monkeypatch.setattr(restorer.source, "push", lambda *_: check_report(once(answer)))
+    with pytest.raises(OutcomeUnknown):
+        await restorer.restore(saved, NAME)
+    assert await restorer.source.list_repositories() == []
+
+
+async def test_a_restore_that_is_interrupted_between_its_writes_leaves_nothing(restorer, saved, monkeypatch):
+    async def interrupted(*_):
+        restoring.cancel()
+        await asyncio.Future()
+
+    monkeypatch.setattr(restorer.source, "push", interrupted)
+    restoring = asyncio.create_task(restorer.restore(saved, NAME))
+    await asyncio.wait({restoring})
+    assert restoring.cancelled()
     assert await restorer.source.list_repositories() == []
 
 
