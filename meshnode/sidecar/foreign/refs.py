@@ -65,10 +65,15 @@ class FoundRefs:
 
     def leave_out(self, name: str, reason: str) -> None:
         """Note a reference that is not among `refs`."""
-        if _NO_UTF8.search(name) or len(name.encode()) > REF_NAME_BYTES_MAX:
+        if is_unfit(name):
             self.unfit.append(name)
         else:
             self.passed_over.append(f"{name}: {reason}")
+
+
+def is_unfit(name: str) -> bool:
+    """Whether no repository here can have a name, whatever git says of it."""
+    return _NO_UTF8.search(name) is not None or len(name.encode()) > REF_NAME_BYTES_MAX
 
 
 async def read_references(commands: GitCommands, view: View) -> FoundRefs:

@@ -32,7 +32,7 @@ from meshnode.git.disk.layout import alternates_of
 from meshnode.git.process.command import GitCommands
 from meshnode.presence import is_link, is_there
 from meshnode.sidecar.foreign.places import Place
-from meshnode.sidecar.foreign.refs import FoundRefs, read_references
+from meshnode.sidecar.foreign.refs import FoundRefs, is_unfit, read_references
 from meshnode.sidecar.foreign.view import View, Views
 
 LOOSE_MANY: Final = 10_000
@@ -222,11 +222,13 @@ def content_of(found: FoundRefs) -> Content:
         notes.append(Note(f"{_some(private)} are git's own notes for one place and are left out"))
     if found.passed_over:
         notes.append(Note(f"git itself passes over {_some(found.passed_over)}; left out"))
-    if found.unfit:
-        text = f"a cluster takes no names that are not UTF-8, or above {REF_NAME_BYTES_MAX} bytes; rename {_some(found.unfit)}"
-        notes.append(Note(text, is_obstacle=True))
     head = found.refs[HEAD]
     target = symbolic_target(head)
+    if unfit := found.unfit or (["what HEAD leads to"] if is_unfit(target or "") else []):
+        text = (
+            f"a cluster takes no names that are not UTF-8, or above {REF_NAME_BYTES_MAX} bytes; rename {_some(unfit)}"
+        )
+        notes.append(Note(text, is_obstacle=True))
     if target is not None and target.startswith(BRANCHES):
         refs[HEAD] = head
         if target not in refs:

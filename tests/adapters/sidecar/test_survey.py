@@ -82,6 +82,11 @@ def latin_name(path):
     git("branch", os.fsdecode(b"caf\xe9"), cwd=path)
 
 
+def latin_head(path):
+    make_bare(path)
+    (path / "HEAD").write_bytes(b"ref: refs/heads/caf\xe9\n")
+
+
 def long_packed_name(path):
     make_bare(path)
     git("tag", "/".join(["x" * 200] * 6), cwd=path)
@@ -128,6 +133,7 @@ def without_settings(path):
         (damaged, False, "OBSTACLE objects are missing of refs/heads/main"),
         (old_names, True, "refs/heads/old~name"),
         (latin_name, False, r"not UTF-8, or above 1024 bytes; rename refs/heads/caf\udce9"),
+        (latin_head, False, "rename what HEAD leads to"),
         (long_packed_name, False, "rename refs/tags/xxx"),
         (with_lfs, True, "Git LFS"),
         (grafted, True, "info/grafts stays behind"),
