@@ -15,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from meshnode.base.background import in_background
 from meshnode.base.errors import CatalogUnavailable, Corrupt, MeshError, RefConflict
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue
 from meshnode.base.iterators import closing
@@ -160,10 +161,8 @@ class Switch:
         lacking = [name for name, info in zip(tips, infos, strict=True) if info is None]
         if not lacking:
             return  # they came from here, with all that they lead to
-        # What was pushed since stands on the values that its references still have here, or on branches.
         here = content_of(await read_references(self._commands, view)).objects
-        likely = sorted(here, key=lambda name: (there.get(name) == RefValue(here[name]), not name.startswith(BRANCHES)))
-        known = list(dict.fromkeys(map(here.__getitem__, likely)))[:NAMED_MAX]
+        known = await in_background(len(here), _likely_bases, here, there)
         for start in range(0, len(lacking), NAMED_MAX):
             some = lacking[start : start + NAMED_MAX]
             await self._index(view, repository_pb2.GetBundleRequest(name=move.name, references=some, known_oids=known))
@@ -206,3 +205,9 @@ class Switch:
                     yield pack
         if not is_begun:
             raise MeshError("the cluster's bundle has no end of its header")
+
+
+def _likely_bases(here: Mapping[RefName, ObjectId], there: Mapping[RefName, RefValue]) -> list[ObjectId]:
+    """What was pushed since stands on the values that its references still have here, or on branches."""
+    likely = sorted(here, key=lambda name: (there.get(name) == RefValue(here[name]), not name.startswith(BRANCHES)))
+    return list(dict.fromkeys(map(here.__getitem__, likely)))[:NAMED_MAX]
