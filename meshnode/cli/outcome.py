@@ -121,7 +121,7 @@ def exit_code_of(error: MeshError) -> ExitCode:
 def advice_of(error: MeshError) -> str:
     """What to do about an error."""
     if is_beyond_limit(error):
-        return "raise that setting" if "setting" in error.fields else "bring less at once"
+        return "raise that setting" if "setting" in error.fields else "ask for less at once"
     return _entry(error)[1]
 
 

@@ -20,7 +20,7 @@ from contextvars import Context
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import DeadlineExceeded, MeshError, Overloaded, TooLarge
+from meshnode.base.errors import DeadlineExceeded, MeshError, Overloaded, TooLarge, beyond_limit
 from meshnode.base.ids import ObjectId, empty_tree
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import OperationSettings
@@ -193,7 +193,7 @@ async def _read_answer(process: GitProcess) -> bytes:
     while not _is_complete(answer) and (chunk := await process.read()):
         answer += chunk
         if len(answer) > ANSWER_BYTES_MAX:
-            raise Overloaded("git gave more output than expected", command="merge-tree", bytes_max=ANSWER_BYTES_MAX)
+            raise beyond_limit("git gave more output than expected", command="merge-tree", bytes_max=ANSWER_BYTES_MAX)
     return bytes(answer)
 
 

@@ -31,7 +31,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
-from meshnode.base.errors import NO_GIT_NOW, MeshError, Overloaded
+from meshnode.base.errors import NO_GIT_NOW, MeshError, Overloaded, beyond_limit
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config.processors import MACHINE, PROCESSORS
 from meshnode.git.process.input_turns import InputTurns
@@ -167,7 +167,7 @@ class GitCommands:
                 while chunk := await process.read():
                     size += len(chunk)
                     if size > stdout_bytes_max:
-                        raise Overloaded(
+                        raise beyond_limit(
                             "git gave more output than expected", command=args[0], bytes_max=stdout_bytes_max
                         )
                     chunks.append(chunk)
