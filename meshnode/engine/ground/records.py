@@ -3,7 +3,7 @@
     arrives ---> waits in the batch ---> one catalog get for up to 64 keys ---> everyone gets the answer
 
 A request that arrives while a get is under way must not use its answer (it may be older than the arrival), so
-it waits for the next one. One get is under way at a time; under load batches grow instead of requests.
+it waits for the next one. One get is under way at a time, and beside it those of batches that are full: under load batches grow instead of requests.
 
 Names are looked up together with the record they led to last time, in one get at one revision; a wrong guess
 costs a second get, never a wrong answer.
@@ -106,7 +106,9 @@ class Records:
         if len(keys) > BATCH_KEYS_MAX:
             raise ValueError("too many keys for one revision")
         if len(self._wanted.keys() | set(keys)) > BATCH_KEYS_MAX:
-            return await self._catalog.get(keys)
+            waiting, wanted = self._take()
+            sending = self._supervisor.spawn("records-full", self._answer(waiting, wanted))
+            sending.add_done_callback(lambda _: _cancel(waiting))
         answer: asyncio.Future[list[Entry | None]] = asyncio.get_running_loop().create_future()
         self._waiting.append((keys, answer))
         self._wanted.update(dict.fromkeys(keys))
@@ -118,20 +120,22 @@ class Records:
     async def _send(self) -> None:
         """Send one get after the other until nobody waits."""
         while self._waiting:
-            waiting, self._waiting = self._waiting, []
-            wanted, self._wanted = list(self._wanted), {}
+            waiting, wanted = self._take()
             try:
                 await self._answer(waiting, wanted)
             finally:
-                for _, answer in waiting:
-                    answer.cancel()  # nothing happens to those that were answered
+                _cancel(waiting)
+
+    def _take(self) -> tuple[list[_Waiter], list[str]]:
+        """The batch and its keys; another one begins."""
+        batch = self._waiting, list(self._wanted)
+        self._waiting, self._wanted = [], {}
+        return batch
 
     def _on_sender_gone(self, sender: asyncio.Task[None]) -> None:
         """End those with a sender that was ended who waited for its next get: it was there, so they started none."""
         if sender is self._sender:
-            for _, answer in self._waiting:
-                answer.cancel()
-            self._waiting, self._wanted = [], {}
+            _cancel(self._take()[0])
 
     async def _answer(self, waiting: Sequence[_Waiter], wanted: Sequence[str]) -> None:
         """Give everyone in a batch what was found, or why it was not: a defect too, which each of them reports."""
@@ -257,3 +261,9 @@ class Records:
 
     def _decode(self, entry: Entry | None) -> Record | None:
         return None if entry is None else self._written.peek(entry.value) or decode_record(entry.value)
+
+
+def _cancel(waiting: Sequence[_Waiter]) -> None:
+    """End those who have no answer yet."""
+    for _, answer in waiting:
+        answer.cancel()
