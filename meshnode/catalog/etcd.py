@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from google.protobuf.empty_pb2 import Empty
 
-from meshnode.base.errors import CatalogUnavailable, Corrupt, Forbidden, MeshError, NotFound, OutcomeUnknown
+from meshnode.base.errors import CatalogUnavailable, Corrupt, Forbidden, MeshError, NotFound, OutcomeUnknown, TooLarge
 from meshnode.catalog.checks import KEYS_MAX, check_keys, check_range, check_transaction, check_ttl
 from meshnode.catalog.etcd_changes import replay_changes, scan_changes
 from meshnode.catalog.etcd_errors import AlreadyDone
@@ -49,6 +49,8 @@ class EtcdCatalog:
         self._members = members
         self._prefix = prefix.encode()
         self._pages = EtcdPages(members)
+        self._replayable_since = 0
+        """What came after earlier revisions was found too much for a replay, and only grows."""
 
     @classmethod
     async def open(cls, settings: CatalogSettings, *, shuffle: Callable[[list[Any]], None] = _shuffle) -> EtcdCatalog:
@@ -97,7 +99,12 @@ class EtcdCatalog:
         return entries
 
     async def _written_since(self, prefix: bytes, start: bytes, limit: int, since: int) -> list[Entry]:
-        replayed = await replay_changes(self._members, self._range(""), since, await self.transact([], []) or 0)
+        replayed = None
+        if since >= self._replayable_since:
+            try:
+                replayed = await replay_changes(self._members, self._range(""), since, await self.transact([], []) or 0)
+            except TooLarge:
+                self._replayable_since = since + 1
         if replayed is not None:
             inside = (one for one in replayed if start <= one.key and one.key.startswith(prefix))
             return [self._entry(found) for found in islice(inside, limit)]

@@ -19,6 +19,8 @@ from meshnode.catalog.etcd_watch import replay_range
 
 REPLAYED_MAX: Final = 5_000
 """Revisions that are replayed: etcd sends a thousand in each tenth of a second."""
+EVENTS_MAX: Final = 2 * REPLAYED_MAX
+"""Keys that these may have written: each is kept with its value, again for each page. One revision may have 64."""
 WINDOW: Final = 2_000
 """Keys that one request looks at."""
 
@@ -29,10 +31,13 @@ async def replay_changes(
     """What was written after `since` and is still there, in key order, as of `now` or later; None where history does not tell.
 
     `everything` is the range of all of this catalog's keys: one of their events must show that the replay has come to `now`.
+
+    Raises:
+        TooLarge: few revisions have written very many keys.
     """
     if now - since > REPLAYED_MAX:
         return None
-    events = [] if now <= since else await replay_range(members, *everything, since + 1, now)
+    events = [] if now <= since else await replay_range(members, *everything, since + 1, now, events_max=EVENTS_MAX)
     if events is None:
         return None
     last = {event.kv.key: event for event in events}

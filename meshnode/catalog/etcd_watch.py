@@ -25,7 +25,7 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 
-from meshnode.base.errors import CatalogUnavailable, Forbidden, MeshError
+from meshnode.base.errors import CatalogUnavailable, Forbidden, MeshError, TooLarge
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.catalog.etcd_errors import Verdict, judge, refusal
 from meshnode.catalog.etcd_members import EtcdMembers, Member
@@ -143,7 +143,7 @@ async def watch_range(
 
 
 async def replay_range(
-    members: EtcdMembers, key: bytes, range_end: bytes, first: int, last: int
+    members: EtcdMembers, key: bytes, range_end: bytes, first: int, last: int, *, events_max: int
 ) -> list[pb.Event] | None:
     """The events of keys in [key, range_end) from revision `first` up to `last` at least.
 
@@ -151,6 +151,7 @@ async def replay_range(
 
     Raises:
         CatalogUnavailable: no member is connected.
+        TooLarge: they are more than `events_max`.
     """
     loop = asyncio.get_running_loop()
     metadata = await members.metadata(loop.time() + PICK_S)
@@ -163,6 +164,8 @@ async def replay_range(
                 if response.canceled:
                     break
                 if response.events:
+                    if len(events) + len(response.events) > events_max:
+                        raise TooLarge("too much was written to be replayed", events_max=events_max)
                     events += response.events
                     if events[-1].kv.mod_revision >= last:
                         return events

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from meshnode.catalog.etcd import EtcdCatalog
-from meshnode.catalog.etcd_changes import WINDOW
+from meshnode.catalog.etcd_changes import EVENTS_MAX, WINDOW
 from meshnode.catalog.etcd_pages import LARGE
 from meshnode.config import CatalogSettings
 from meshnode.engine.ground.ranges import read_pages
@@ -41,12 +41,12 @@ async def catalog(etcd: EtcdCluster, request: pytest.FixtureRequest) -> AsyncIte
         await catalog.close()
 
 
-def ranges_asked(etcd: EtcdCluster) -> int:
+def calls_of(etcd: EtcdCluster, method: str) -> int:
     text = send(etcd.members[0].client_port, "GET", "/metrics").body.decode()
     return sum(
         int(line.split()[-1])
         for line in text.splitlines()
-        if line.startswith('grpc_server_started_total{grpc_method="Range"')
+        if line.startswith(f'grpc_server_started_total{{grpc_method="{method}"')
     )
 
 
@@ -58,9 +58,9 @@ async def test_pages_of_a_large_range_come_in_pieces_and_have_every_key_once(
         for limit in (1, 30, 700):
             page = await catalog.range("r/", after=after, limit=limit)
             assert [entry.key for entry in page] == [key for key in KEYS if key > after][:limit]
-    before = ranges_asked(etcd)
+    before = calls_of(etcd, "Range")
     await catalog.range("r/", after="r/10", limit=700)
-    assert ranges_asked(etcd) - before == 3
+    assert calls_of(etcd, "Range") - before == 3
 
 
 @pytest.mark.parametrize("history", ["there", "compacted", "ends with a write of another catalog"])
@@ -81,3 +81,16 @@ async def test_what_was_written_since_is_found_whatever_became_of_the_history(
     assert await catalog.range("r/", since=since) == wanted
     assert await catalog.range("r/", since=since, limit=70) == wanted[:70]
     assert await catalog.range("r/", since=since, after=written[69], limit=70) == wanted[70:140]
+
+
+async def test_few_revisions_that_wrote_very_many_keys_are_not_replayed_for_each_page(
+    etcd: EtcdCluster, catalog: EtcdCatalog
+) -> None:
+    since = await catalog.transact([], [])
+    written = KEYS[::40][:60]
+    for _ in range(EVENTS_MAX // len(written) + 1):
+        await catalog.transact([], [Put(key, b"new") for key in written])
+    before = calls_of(etcd, "Watch")
+    pages = [await catalog.range("r/", since=since, after=after, limit=30) for after in ("", written[29], written[59])]
+    assert [[entry.key for entry in page] for page in pages] == [written[:30], written[30:], []]
+    assert calls_of(etcd, "Watch") - before == 1
