@@ -34,15 +34,16 @@ WRITES = {
 
 
 def slow_publishes(cluster: MemoryCluster) -> list[int]:
-    """Have each publish of n1 take a while; how many were under way, whenever one began."""
+    """Have each publish of n1 take a while; how many rounds were at it, for each that began."""
     under_way, seen = set(), []
 
     async def hook(call: CatalogCall) -> None:
-        if call.operation == "transact" and call.moment is Moment.BEFORE and RECORDS in " ".join(call.keys):
-            under_way.add(id(call))
-            seen.append(len(under_way))
+        records = {key for key in call.keys if key.startswith(RECORDS)}
+        if call.operation == "transact" and call.moment is Moment.BEFORE and records:
+            under_way.update(records)
+            seen.extend([len(under_way)] * len(records))
             await cluster.clock.sleep(300)
-            under_way.remove(id(call))
+            under_way.difference_update(records)
 
     cluster.engine("n1").world.catalog.hook = hook
     return seen

@@ -27,6 +27,7 @@ from meshnode.core.write import Finish, WriteRound
 from meshnode.engine.ground.records import RecordAt, Records, listing_mark
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.participant import Participant
+from meshnode.engine.write.shared_transactions import SharedTransactions
 from meshnode.engine.write.shipping import Shipment
 from meshnode.ports import Compare, Delete, Peers, Put, Vote, VoteKind
 from meshnode.telemetry.logs import logger
@@ -71,6 +72,9 @@ class RoundDriver:
     """Told of each repository that a write of begins here."""
     usual_quorum: MovingMedian = field(default_factory=MovingMedian)
     """How long rounds that this node leads take to their quorum."""
+
+    def __post_init__(self) -> None:
+        self.publishes = SharedTransactions(self.site.catalog)
 
     async def run(self, round_: Round, at: RecordAt, shipment: Shipment, names: NameChange) -> Finish:
         """Take the round from its votes to its end. The shipment has everything but the round itself."""
@@ -216,7 +220,7 @@ class _Run:
         self._driver.site.meter.time_round("votes", (begun_ms - self._begun_ms) / 1000)
         key = record_key(self._round.repository)
         try:
-            revision = await self._driver.site.catalog.transact(
+            revision = await self._driver.publishes.transact(
                 [
                     Compare(key, at.record_revision),
                     Compare(partition_key(at.partition.partition), at.partition_revision),
