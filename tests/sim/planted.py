@@ -176,13 +176,14 @@ def _serve_while_inconsistent(engine: NodeEngine) -> None:
     """Answers verified reads with whatever is there."""
     reader = engine.reads
 
-    async def view_at(key: ReplicaKey, record: Record) -> ReadView:
+    async def view_at(key: ReplicaKey, record: Record, **_: bool) -> ReadView:
         state = await reader.replicas.disk.store.load(key)
         if state is None or not state.generation:
             raise ReplicaBehind("no replica here")
         snapshot = await reader.replicas.disk.reader.snapshot(key)
         return ReadView(key=key, name=record.name, snapshot=snapshot, record=record)
 
+    reader._is_believed = lambda _record: True
     reader._view_at = view_at  # type: ignore[method-assign]
 
 
@@ -191,9 +192,9 @@ def _answer_wherever_it_stands(engine: NodeEngine) -> None:
     reader = engine.reads
     right = reader._view_at
 
-    async def view_at(key: ReplicaKey, record: Record) -> ReadView:
+    async def view_at(key: ReplicaKey, record: Record, **how: bool) -> ReadView:
         if engine.own not in engine.membership.partition(key.home).read_replicas:
-            return await right(key, record)
+            return await right(key, record, **how)
         state = await reader.replicas.disk.store.load(key)
         if engine.own in record.inconsistent or state is None or not state.generation:
             raise ReplicaBehind("no replica here")

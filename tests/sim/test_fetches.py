@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from typing import cast
 
 import pytest
@@ -10,9 +11,20 @@ import pytest
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, PeerUnavailable
 from meshnode.base.ids import NodeId
 from meshnode.base.iterators import close
+from meshnode.catalog.memory import CatalogCall, Moment
+from meshnode.core.keys import name_key, record_key
+from meshnode.core.record import encode_record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX
-from meshnode.ports import FetchProtocol, RefsSnapshot, RemoteTransport, TransportReply, TransportRequest
+from meshnode.ports import (
+    FetchProtocol,
+    GitService,
+    Put,
+    RefsSnapshot,
+    RemoteTransport,
+    TransportReply,
+    TransportRequest,
+)
 from tests.sim.memory_cluster import MemoryCluster
 from tests.sim.pushes import in_pieces, request
 from tests.sim.test_cluster import NAME, play
@@ -109,5 +121,45 @@ def test_a_client_that_leaves_before_it_reads_leaves_nothing_running() -> None:
         assert not replica.is_closed
         await close(reply.body)
         assert replica.is_closed
+
+    play(story)
+
+
+def reads_of_the_name(cluster: MemoryCluster, node: str) -> list[CatalogCall]:
+    """Grows with each look of a node at where the repository's name leads."""
+    calls = []
+
+    async def hook(call: CatalogCall) -> None:
+        if call.moment is Moment.BEFORE and name_key(NAME) in call.keys:
+            calls.append(call)
+
+    cluster.engine(node).world.catalog.hook = hook
+    return calls
+
+
+def test_each_request_of_git_that_a_node_answers_itself_asks_the_catalog_once() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        await fetch(cluster, {})
+        calls = reads_of_the_name(cluster, "n1")
+        assert (await fetch(cluster, {}), len(calls)) == (WANTED, 1)
+        reply = await cluster.engine("n1").transport.info_refs(
+            request(NAME, is_forwarded=False), GitService.RECEIVE_PACK
+        )
+        assert (reply.node, len(calls)) == ("n1", 2)
+
+    play(story)
+
+
+def test_a_node_that_was_left_out_since_its_last_answer_has_another_one_answer() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        await fetch(cluster, {})
+        record = await cluster.record(NAME)
+        listed = encode_record(replace(record, inconsistent=frozenset({"n1"})))
+        await cluster.catalog.transact([], [Put(record_key(record.repository), listed)])
+        own = Replica()
+        assert await fetch(cluster, {"n1": own}) == WANTED
+        assert not own.is_closed
 
     play(story)

@@ -419,3 +419,19 @@ def test_damage_that_a_read_and_the_first_look_both_meet_does_not_cost_the_new_c
         assert not engine.activity.troubles()
 
     play(story)
+
+
+def test_a_listed_replica_turns_a_read_down_without_waiting_for_its_first_look(looks: list[str]) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await rest(cluster)
+        await cluster.crash("n3")
+        await cluster.restart("n3")
+        record = await cluster.record(RESTING[5])
+        listed = encode_record(replace(record, inconsistent=frozenset({"n3"})))
+        await cluster.catalog.transact([], [Put(record_key(record.repository), listed)])
+        looks.clear()
+        with pytest.raises(ReplicaBehind, match="being repaired"):
+            await cluster.read("n3", RESTING[5])
+        assert RESTING[5] not in looks
+
+    play(story)

@@ -32,12 +32,19 @@ from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.read_refusals import ReadRefusals
 from meshnode.engine.ground.records import Records
 from meshnode.engine.ground.site import Site
-from meshnode.ports import Consistency, ConsistencyLevel, Trouble
+from meshnode.ports import Consistency, ConsistencyLevel, Router, Trouble
 
 LEADING_MS: Final = 1_000
 """How long a node counts as busy with a repository after it began to lead a write."""
 LED_MAX: Final = 10_000
 FOUND_MAX: Final = 1_000
+
+
+def is_read_here_first(router: Router, name: RepositoryName, consistency: Consistency) -> bool:
+    """Whether a read is tried here before candidates are looked for: the read itself looks at the record, and one
+    look at the catalog does instead of two. Other levels do not look, and might take one repository for another.
+    """
+    return consistency.level is ConsistencyLevel.VERIFIED and router.is_own_likely(name)
 
 
 @dataclass(kw_only=True)

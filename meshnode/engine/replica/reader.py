@@ -57,10 +57,7 @@ class Reader:
         """Open this node's replica for a read."""
         self.replicas.activity.note_read()
         if consistency.level is ConsistencyLevel.VERIFIED:
-            record = await self.records.find(name)
-            key = record.key
-            await self.replicas.ready(key)
-            return await self._guarded(key, self._view_at(key, record))
+            return await self._verified(name, is_alone=False)
         if consistency.repository in {None, self.records.last_known_id(name)}:
             key = await self._known_key(name)
         else:
@@ -70,9 +67,14 @@ class Reader:
     async def view_of_references(self, name: RepositoryName) -> ReadView:
         """A verified `view` for whoever goes on to no object: files that are deferred stay so."""
         self.replicas.activity.note_read()
+        return await self._verified(name, is_alone=True)
+
+    async def _verified(self, name: RepositoryName, *, is_alone: bool) -> ReadView:
         record = await self.records.find(name)
-        await self.replicas.ready(record.key)
-        return await self._guarded(record.key, self._view_at(record.key, record, is_alone=True))
+        key = record.key
+        is_believed = self._is_believed(record)  # first: a read that goes elsewhere waits for no first look
+        await self.replicas.ready(key)
+        return await self._guarded(key, self._view_at(key, record, is_believed=is_believed, is_alone=is_alone))
 
     def report_damage(self, key: ReplicaKey, reason: str) -> None:
         """Have a replica looked at whose objects could not be read."""
@@ -136,12 +138,16 @@ class Reader:
         except (CatalogUnavailable, ReplicaBehind):
             return None
 
-    async def _view_at(self, key: ReplicaKey, record: Record, *, is_alone: bool = False) -> ReadView:
-        """This node's replica at or past a record just read."""
+    def _is_believed(self, record: Record) -> bool:
+        """Whether the record vouches for this node's replica; else that is a read replica. Raises ReplicaBehind: it is neither."""
         partition = self.membership.partition(record.partition)
         is_believed = self.site.own in consistent_nodes(record, partition)
         if not is_believed and self.site.own not in partition.read_replicas:
             raise ReplicaBehind("this replica is being repaired", node=self.site.own, wanted=record.generation)
+        return is_believed
+
+    async def _view_at(self, key: ReplicaKey, record: Record, *, is_believed: bool, is_alone: bool) -> ReadView:
+        """This node's replica at or past a record just read."""
         state = await self.replicas.disk.store.load(key)
         if state is not None and state.generation < record.generation:
             state = await self.replicas.settle(key, record)

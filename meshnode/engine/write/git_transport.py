@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -34,7 +34,7 @@ from meshnode.core.request_marks import request_mark_key
 from meshnode.core.round import WriteKind
 from meshnode.engine.ground.kept_body import BodyRoom, KeptBody
 from meshnode.engine.ground.membership import ClusterMembership
-from meshnode.engine.ground.router import CandidateRouter
+from meshnode.engine.ground.router import CandidateRouter, is_read_here_first
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.reader import Reader
 from meshnode.engine.replica.readers import Readers
@@ -107,51 +107,38 @@ class GitTransport:
             return TransportReply(generation=Generation(0), body=once(advertisement), node=self.site.own)
         if service is GitService.RECEIVE_PACK:
             request = replace(request, consistency=Consistency())
-        errors = _Errors()
-        for node in await self._read_nodes(request):
-            try:
-                if node != self.site.own:
-                    return await self.remote.info_refs(node, replace(request, is_forwarded=True), service)
-                if service is GitService.RECEIVE_PACK:
-                    view = await self.reader.view_of_references(request.name)
-                else:
-                    view = await self.reader.view(request.name, request.consistency)
-            except ELSEWHERE as error:
-                self._passed_over(request, node, error, errors)
-                continue
-            if service is GitService.RECEIVE_PACK:
-                if view.record is not None:
-                    self.writer.check_writable(view.record)  # git shows why this is refused, not why the push itself is
-                advertise = partial(self.push_protocol.advertise, view.snapshot, view.snapshot.object_format)
-            else:
-                advertise = partial(self.fetch_protocol.advertise, view.snapshot, request.version)
-            advertisement = await in_background(len(view.snapshot.refs), advertise)
-            return TransportReply(
-                generation=view.generation,
-                body=once(advertisement),
-                node=self.site.own,
-                repository=view.key.repository,
-            )
-        raise errors.last
+        return await self._ask_replicas(request, partial(self._advertise_at, request, service))
+
+    async def _advertise_at(self, request: TransportRequest, service: GitService, node: NodeId) -> TransportReply:
+        if node != self.site.own:
+            return await self.remote.info_refs(node, replace(request, is_forwarded=True), service)
+        if service is GitService.RECEIVE_PACK:
+            view = await self.reader.view_of_references(request.name)
+            if view.record is not None:
+                self.writer.check_writable(view.record)  # git shows why this is refused, not why the push itself is
+            advertise = partial(self.push_protocol.advertise, view.snapshot, view.snapshot.object_format)
+        else:
+            view = await self.reader.view(request.name, request.consistency)
+            advertise = partial(self.fetch_protocol.advertise, view.snapshot, request.version)
+        advertisement = await in_background(len(view.snapshot.refs), advertise)
+        return TransportReply(
+            generation=view.generation, body=once(advertisement), node=self.site.own, repository=view.key.repository
+        )
 
     async def upload_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
         """One stateless upload-pack request. A replica that fails before it has said anything is passed over for the next."""
         if request.is_forwarded:
             return await self._fetch_here(request, body)
-        errors, kept = _Errors(), KeptBody(body)
-        for node in await self._read_nodes(request):
-            try:
-                if node == self.site.own:
-                    reply = await self._fetch_here(request, kept.going_on())
-                else:
-                    reply = await self.remote.upload_pack(node, replace(request, is_forwarded=True), kept.going_on())
-                return replace(reply, body=await begun(reply.body))
-            except ELSEWHERE as error:
-                if not kept.can_go_on():
-                    raise
-                error.fields.pop("is_untouched", None)  # the body is here, whatever became of what was sent
-                self._passed_over(request, node, error, errors)
-        raise errors.last
+        kept = KeptBody(body)
+
+        async def fetch_at(node: NodeId) -> TransportReply:
+            if node == self.site.own:
+                reply = await self._fetch_here(request, kept.going_on())
+            else:
+                reply = await self.remote.upload_pack(node, replace(request, is_forwarded=True), kept.going_on())
+            return replace(reply, body=await begun(reply.body))
+
+        return await self._ask_replicas(request, fetch_at, kept)
 
     async def _fetch_here(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
         view = await self.reader.view(request.name, request.consistency)
@@ -386,10 +373,36 @@ class GitTransport:
             return False
         return True
 
-    async def _read_nodes(self, request: TransportRequest) -> list[NodeId]:
-        if request.is_forwarded:
-            return [self.site.own]
-        return await self.router.read_candidates(request.name, request.consistency)
+    async def _ask_replicas(
+        self,
+        request: TransportRequest,
+        ask: Callable[[NodeId], Awaitable[TransportReply]],
+        kept: KeptBody | None = None,
+    ) -> TransportReply:
+        """The reply of the first replica that gives one. `kept`: the body that each is sent, if there is one."""
+        errors = _Errors()
+
+        async def first_of(nodes: Iterable[NodeId]) -> TransportReply | None:
+            for node in nodes:
+                try:
+                    return await ask(node)
+                except ELSEWHERE as error:
+                    if kept is not None:
+                        if not kept.can_go_on():
+                            raise
+                        error.fields.pop("is_untouched", None)  # the body is here, whatever became of what was sent
+                    self._passed_over(request, node, error, errors)
+            return None
+
+        is_here_first = request.is_forwarded or is_read_here_first(self.router, request.name, request.consistency)
+        asked = [self.site.own] if is_here_first else []
+        reply = await first_of(asked)
+        if reply is None and not request.is_forwarded:
+            candidates = await self.router.read_candidates(request.name, request.consistency)
+            reply = await first_of(node for node in candidates if node not in asked)
+        if reply is None:
+            raise errors.last
+        return reply
 
     def _passed_over(self, request: TransportRequest, node: NodeId, error: MeshError, errors: _Errors) -> None:
         """Go on with the next candidate, unless the failed one may have used the body up."""

@@ -27,9 +27,10 @@ from meshnode.base.errors import (
 from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.base.waits import kept_for_work_s
+from meshnode.engine.ground.router import is_read_here_first
 from meshnode.engine.positions.positions import UserPositions
 from meshnode.engine.write.push_attempts import PAUSE_MS, WAIT_MS
-from meshnode.ports import Clock, Consistency, ConsistencyLevel, Entropy, Membership, Router
+from meshnode.ports import Clock, Consistency, Entropy, Membership, Router
 from meshnode.rpc.pipeline.call import Answer, Call, forwarding_metadata
 from meshnode.rpc.pipeline.following import Following
 from meshnode.rpc.pipeline.method import Kind
@@ -179,13 +180,6 @@ class Forwarder:
             return await self._remote.forward_unary(
                 node, call.method.path, call.body, forwarding_metadata(call), timeout_ms=time_ms
             )
-
-
-def is_read_here_first(router: Router, name: RepositoryName, consistency: Consistency) -> bool:
-    """Whether a read is tried here before candidates are looked for: the read itself looks at the record, and one
-    look at the catalog does instead of two. Other levels do not look, and might take one repository for another.
-    """
-    return consistency.level is ConsistencyLevel.VERIFIED and router.is_own_likely(name)
 
 
 def asked_of(router: Router, node: NodeId, call: Call) -> AbstractContextManager[Callable[[], None]]:

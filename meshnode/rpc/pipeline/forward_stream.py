@@ -31,6 +31,7 @@ from meshnode.base.ids import NodeId, RepositoryName, parse_repository_name
 from meshnode.base.iterators import closing
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX
+from meshnode.engine.ground.router import is_read_here_first
 from meshnode.engine.positions.positions import UserPositions
 from meshnode.ports import Clock, Consistency, Entropy, Membership, Router
 from meshnode.rpc.pipeline.call import Answer, Call, first_message, forwarding_metadata
@@ -38,7 +39,6 @@ from meshnode.rpc.pipeline.following import Following
 from meshnode.rpc.pipeline.forward import (
     Route,
     asked_of,
-    is_read_here_first,
 )
 from meshnode.rpc.pipeline.passes import ELSEWHERE_READ, ELSEWHERE_WRITE, Passes, is_worth_elsewhere
 from meshnode.telemetry.logs import bind
