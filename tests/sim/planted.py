@@ -346,17 +346,18 @@ def _switch_while_listed(engine: NodeEngine) -> None:
 def _drop_before_the_switch(engine: NodeEngine) -> None:
     """Takes a copy for left as soon as its partition's target is elsewhere."""
     departure = engine.departure
+    right = departure._partitions_without_own
 
-    async def drop(key: ReplicaKey) -> bool:
+    async def drop(key: ReplicaKey, _kept: object) -> bool:
         async with engine.replicas.locks.hold(key):
             return await engine.world.disk.store.drop(key)
 
-    def left_partitions(kept: dict[PartitionId, list[ReplicaKey]]) -> list[PartitionId]:
-        partitions = engine.membership.partitions()
-        return [number for number in kept if partitions[number].target and engine.own not in partitions[number].target]
+    def left_partitions() -> dict[PartitionId, Partition]:
+        partitions = engine.membership.partitions().items()
+        return right() | {number: one for number, one in partitions if one.target and engine.own not in one.target}
 
     departure._drop = drop  # type: ignore[method-assign]
-    departure._left_partitions = left_partitions  # type: ignore[method-assign]
+    departure._partitions_without_own = left_partitions  # type: ignore[method-assign]
     departure._is_out_long_enough = lambda _number: True  # type: ignore[assignment]
 
 

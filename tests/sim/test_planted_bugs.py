@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 import pytest
@@ -15,19 +16,18 @@ SEEDS_MAX: Final = 250
 """Most bugs fall within ten seeds, the rarest within 180."""
 CAUGHT_AT: Final = {
     "count a learner's vote": 64,
-    "count a read replica's vote": 21,
+    "count a read replica's vote": 85,
     "abort on unknown instead of fencing": 17,
     "answer at a read replica wherever it stands": 84,
     "publish whatever is configured by now": 349,
     "publish over a fence": 257,
-    "vote without the base": 6,
-    "apply without the base": 6,
+    "drop an old round without a fence": 58,
     "serve without looking at the disk first": 3,
     "ignore the position of a read": 7,
     "say a later generation than the one read": 2,
     "ask drained nodes": 26,
     "believe in a joining node before it is listed": 164,
-    "switch to a node while it is listed": 2,
+    "switch to a node while it is listed": 35,
     "drop a copy before the switch": 2,
     "leave forks behind": 11,
     "apply half a shared round": CROWDS_FROM + 1,
@@ -38,6 +38,7 @@ CAUGHT_AT: Final = {
 }
 """Seeds that showed the rarer ones, tried before the others: a second instead of a minute. Once plans are drawn in another
 way, other seeds do."""
+MISFIT: Final = re.compile("TypeError|AttributeError|NameError")
 
 
 @pytest.mark.parametrize("bug", BUGS)
@@ -46,6 +47,7 @@ def test_a_planted_bug_is_caught(bug: str) -> None:
     caught = next((run for seed in seeds if (run := run_seed(seed, plant=BUGS[bug])).violations), None)
     assert caught is not None, f"{bug}: not caught"
     assert not all(line.endswith(" starts") for line in caught.story), "a bug that cannot be planted proves nothing"
+    assert not MISFIT.search("\n".join(caught.violations)), "nor does one that fits the code no more"
 
 
 def test_shrinking_leaves_out_nodes_repositories_and_weather_that_a_failure_does_not_need() -> None:
