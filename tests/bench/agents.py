@@ -6,7 +6,8 @@ import os
 import statistics
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -19,7 +20,8 @@ from tests.bench.push_load import PushLoad
 from tests.bench.refs import crowd
 from tests.bench.replay_load import ReplayLoad, make_stretches
 from tests.bench.run import Bench
-from tests.e2e.cluster import git
+from tests.contract.etcd_cluster import EtcdCluster
+from tests.e2e.cluster import git, running_cluster
 from tests.e2e.history import real_history
 
 REST_S = 2.2 * AT_REST_MS / 1_000
@@ -50,6 +52,18 @@ def measure(bench: Bench) -> None:
     _compare_least(bench, writers=32, pushes=2 if bench.is_quick else 30)
     _wear(bench, writers=32, pushes=2 if bench.is_quick else 9, turns=bench.rounds(9))
     _compare_cold(bench, repositories=6 if bench.is_quick else 384, at_once=3 if bench.is_quick else 32)
+    _compare_over_etcd(bench)
+
+
+def _compare_over_etcd(bench: Bench) -> None:
+    """The rows that have aims, with the catalog of every cluster of several machines: one member, on the same cores."""
+    with closing(EtcdCluster(bench.work / "agents-etcd", 1)) as etcd:
+        etcd.start()
+        with running_cluster(bench.work / "agents-over-etcd", catalog=etcd.url) as cluster:
+            over = replace(bench, cluster=cluster)
+            _compare(over, writers=1, pushes=40, aim="told")
+            _compare(over, writers=32, pushes=60, rounds=2, aim="told")
+            _compare(over, writers=32, pushes=60, repositories=32, rounds=2, aim="told")
 
 
 def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
@@ -129,10 +143,9 @@ def _compare(
     where += ", beside 100 directories that nobody edits" * is_wide
     where += ", each with a picture of 200 KB" * has_pictures
     where += f", among {references:,} references" if references else ""
-    slugs = [
-        f"agents/{writers}-{pushes}-{repositories}{'-roaming' * is_roaming}{'-lifelike' * is_lifelike}/{number}"
-        for number in range(repositories)
-    ]
+    where += ", over etcd" * bool(bench.cluster.catalog)
+    manner = "-roaming" * is_roaming + "-lifelike" * is_lifelike + "-etcd" * bool(bench.cluster.catalog)
+    slugs = [f"agents/{writers}-{pushes}-{repositories}{manner}/{number}" for number in range(repositories)]
     for slug in slugs:
         bench.cluster.meshnode("repo", "create", slug)
         bench.baseline.create(slug)
