@@ -31,7 +31,7 @@ from meshnode.core.applications import Application
 from meshnode.core.keys import RECORDS
 from meshnode.core.nodes import Node
 from meshnode.core.record import Record
-from meshnode.core.round import ReplicaKey
+from meshnode.core.round import ReplicaKey, Round
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.asked_transport import AskedTransport
 from meshnode.engine.ground.cluster_notes import ClusterNotes
@@ -247,7 +247,7 @@ class NodeEngine:
             own=own,
             replicas=self.replicas,
             on_damaged=self._on_damaged,
-            on_foreign=(lone.note_foreign, self.peers.note_foreign),
+            on_foreign=(lone.note_foreign, self.peers.note_foreign, self._on_led),
             during_pack=lone.foreign_pack,
             is_repair_waiting=self._is_repair_waiting,
             meter=world.meter,
@@ -606,8 +606,8 @@ class NodeEngine:
     def _goes_by_positions(self) -> bool:
         return self.positions is not None and self.positions.trust.is_followed
 
-    def _on_led(self, repository: RepositoryId) -> None:
-        self.router.note_led(repository)
+    def _on_led(self, round_: Round) -> None:
+        self.router.note_led(round_.repository, round_.coordinator)
 
     def _on_damaged(self, key: ReplicaKey, reason: str) -> None:
         self.activity.note_damaged(key, reason)  # nothing of it is shown until it was looked at

@@ -12,6 +12,7 @@ import pytest
 from meshnode.base.ids import Generation, RepositoryName
 from meshnode.core import position_agreement
 from meshnode.core.positions import Seen
+from meshnode.engine.ground.router import LEADING_MS
 from meshnode.engine.node import NodeEngine
 from meshnode.engine.positions.look import Look
 from meshnode.ports import Consistency, ConsistencyLevel
@@ -32,6 +33,7 @@ from tests.sim.plan import (
 from tests.sim.pool import run_many
 from tests.sim.runs import run_plan, run_seed
 from tests.sim.shrink import format_failure, shrink
+from tests.sim.test_cluster import NAME, A, play
 from tests.sim.virtual_time import run_virtual
 from tests.sim.world import Plant
 
@@ -199,3 +201,21 @@ def test_a_replica_that_is_a_write_short_waits_for_it_and_the_notes_say_so() -> 
 
 def test_a_node_goes_by_an_agreement_for_less_than_others_wait() -> None:
     assert position_agreement.TRUST_MS < position_agreement.SURE_MS
+
+
+@pytest.mark.parametrize("leader", ["n1", "n2", "n3"])
+def test_whoever_has_just_led_a_write_is_asked_last_at_a_position_be_it_the_usual_leader_or_not(leader: str) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        written = await cluster.set_ref(leader, NAME, A)
+        wanted = Consistency(ConsistencyLevel.AT_LEAST, written.generation, (await cluster.record(NAME)).repository)
+        routers = {node: cluster.engine(node).router for node in cluster.nodes}
+        for node, router in routers.items():
+            await cluster.read(node, NAME)
+            router.goes_by_positions = lambda: True
+            assert (await router.read_candidates(NAME, wanted))[-1] == router.likely_leader(NAME) == leader
+        await cluster.clock.sleep(LEADING_MS)
+        for node, router in routers.items():
+            assert (await router.read_candidates(NAME, wanted))[0] == node
+
+    play(story)

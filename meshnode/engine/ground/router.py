@@ -60,7 +60,8 @@ class CandidateRouter:
     """Whether candidates for a read at a position are looked for without the catalog."""
     avoidance: ReadAvoidance = field(init=False)
     _refusals: ReadRefusals = field(init=False)
-    _led_ms: LruCache[RepositoryId, int] = field(init=False)
+    _led: LruCache[RepositoryId, tuple[int, NodeId]] = field(init=False)
+    """When the last round began that this node has heard of, and who led it."""
     _found: LruCache[RepositoryName, tuple[int, Record]] = field(init=False)
     """Records by which this node leads, and when they were read."""
     _everywhere: tuple[object, bool] = field(default=(None, False), init=False)
@@ -69,7 +70,7 @@ class CandidateRouter:
     def __post_init__(self) -> None:
         self.avoidance = ReadAvoidance(clock=self.site.clock, settings=self.settings, ordered=self.membership.avoided)
         self._refusals = ReadRefusals(clock=self.site.clock)
-        self._led_ms = LruCache(LED_MAX)
+        self._led = LruCache(LED_MAX)
         self._found = LruCache(FOUND_MAX)
 
     async def read_candidates(self, name: RepositoryName, consistency: Consistency) -> list[NodeId]:
@@ -96,13 +97,16 @@ class CandidateRouter:
         return self._unfilled_last(name, candidates)
 
     def likely_leader(self, name: RepositoryName) -> NodeId | None:
-        """Who leads writes of the repository as long as its replica is consistent; None where nobody has looked it up here."""
+        """Who has led a write of the repository just now, else who usually does; None where nobody has looked it up here."""
+        key = self.records.last_known_key(name)
+        if key is not None and (busy := self._busy_leader(key.repository)) is not None:
+            return busy
         placed = self._last_known_place(name)
         return None if placed is None else min(placed.replicas, key=lambda node: leader_rank(name, node), default=None)
 
-    def note_led(self, repository: RepositoryId) -> None:
-        """This node leads a write of the repository just now."""
-        self._led_ms.put(repository, self.site.clock.monotonic_ms())
+    def note_led(self, repository: RepositoryId, leader: NodeId) -> None:
+        """Note who leads a write of the repository just now: that of a lone writer is led wherever it comes in."""
+        self._led.put(repository, (self.site.clock.monotonic_ms(), leader))
 
     def note_refusal(self, name: RepositoryName, node: NodeId, error: MeshError) -> None:
         """Ask a read replica last for a while that turned a read down because it is still being filled; look anew for who leads."""
@@ -137,13 +141,13 @@ class CandidateRouter:
             return []
         candidates = self._unfilled_last(name, self._shuffled(key, self.membership.ordered(placed.members)))
         leader = self.likely_leader(name)
-        if leader == self.site.own and not self._is_leading(key.repository):
+        if leader == self.site.own and self._busy_leader(key.repository) is None:
             return candidates
         return sorted(candidates, key=lambda node: node == leader)
 
-    def _is_leading(self, repository: RepositoryId) -> bool:
-        led_ms = self._led_ms.peek(repository)
-        return led_ms is not None and self.site.clock.monotonic_ms() < led_ms + LEADING_MS
+    def _busy_leader(self, repository: RepositoryId) -> NodeId | None:
+        led_ms, leader = self._led.peek(repository) or (0, None)
+        return leader if self.site.clock.monotonic_ms() < led_ms + LEADING_MS else None
 
     async def _unverified_candidates(self, name: RepositoryName) -> list[NodeId]:
         try:

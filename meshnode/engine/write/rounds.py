@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Final, assert_never
 
 from meshnode.base.errors import CatalogUnavailable, Forbidden, InvalidRequest, MeshError, NotFound, Unauthenticated
-from meshnode.base.ids import NodeId, RepositoryId, RoundId
+from meshnode.base.ids import NodeId, RoundId
 from meshnode.base.moving_median import MovingMedian
 from meshnode.base.structs import struct
 from meshnode.config import ReplicationSettings
@@ -68,8 +68,8 @@ class RoundDriver:
     driven: set[RoundId]
     """Has each round while it runs (`Replicas.driven`)."""
     on_unreachable: Callable[[NodeId], None]
-    on_led: Callable[[RepositoryId], None] = lambda _: None
-    """Told of each repository that a write of begins here."""
+    on_led: Callable[[Round], None] = lambda _: None
+    """Told of each round that begins here."""
     usual_quorum: MovingMedian = field(default_factory=MovingMedian)
     """How long rounds that this node leads take to their quorum."""
 
@@ -79,7 +79,7 @@ class RoundDriver:
     async def run(self, round_: Round, at: RecordAt, shipment: Shipment, names: NameChange) -> Finish:
         """Take the round from its votes to its end. The shipment has everything but the round itself."""
         started_ms = self.site.clock.monotonic_ms()
-        self.on_led(round_.repository)
+        self.on_led(round_)
         run = _Run(self, round_, at, shipment, names)
         self.driven.add(round_.round_id)
         try:
