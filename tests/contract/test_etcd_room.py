@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
+from pathlib import Path
 
 import pytest
 
 from meshnode.base.errors import CatalogUnavailable, OutcomeUnknown
 from meshnode.catalog.etcd import EtcdCatalog
 from meshnode.config import CatalogSettings
+from meshnode.engine.write.shared_transactions import SharedTransactions
 from meshnode.ports import Compare, Put
 from tests.contract.etcd_cluster import EtcdCluster
 
@@ -78,3 +82,23 @@ async def test_every_write_to_an_etcd_that_fills_up_is_done_or_refused(
         await catalog.transact([Compare("other", 0)], [Put("other", b"")])
     (warning,) = await catalog.room_warnings()
     assert "takes no writes" in warning
+
+
+async def test_so_is_each_of_those_that_share_a_transaction(tmp_path: Path) -> None:
+    with closing(EtcdCluster(tmp_path, size=1, options=["--quota-backend-bytes", str(QUOTA_BYTES)])) as etcd:
+        etcd.start()
+        await etcd.leader()
+        catalog = await EtcdCatalog.open(CatalogSettings(url=etcd.url, deadline_ms=10_000))
+        try:
+            shared, keys, revision = SharedTransactions(catalog), "abc", 0
+            for _ in range(4 * QUOTA_BYTES // VALUE_BYTES):
+                value = b"%08d" % revision + bytes(VALUE_BYTES // len(keys))
+                writes = (shared.transact([Compare(key, revision)], [Put(key, value)]) for key in keys)
+                outcomes = await asyncio.gather(*writes, return_exceptions=True)
+                if not isinstance(outcomes[0], int):
+                    break
+                (revision,) = set(outcomes)
+            assert [type(one) for one in outcomes] == [CatalogUnavailable] * len(keys)
+            assert [entry.revision for entry in await catalog.get(keys)] == [revision] * len(keys)
+        finally:
+            await catalog.close()
