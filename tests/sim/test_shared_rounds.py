@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import nullcontext, suppress
 from itertools import pairwise
 from typing import Any
+from weakref import ref
 
 import pytest
 
@@ -121,6 +123,24 @@ def test_objects_may_take_longer_to_arrive_than_votes_may(
         assert not (await cluster.record(NAME)).inconsistent
 
     play(story)
+
+
+@pytest.mark.parametrize("padding", [0, MEDIUM_BYTES_MAX])
+def test_a_round_that_is_over_holds_its_objects_no_longer(monkeypatch, padding: int) -> None:
+    shipments, finish = [], Shipment.finish
+    monkeypatch.setattr(Shipment, "finish", lambda one, round_: shipments.append(ref(one)) or finish(one, round_))
+
+    async def story(cluster: MemoryCluster) -> None:
+        await begin(cluster)
+        assert "ok refs/" in await push(cluster, "n1", NAME, [(branch(1), "", B)], padding=padding)
+        await asyncio.sleep(5)
+        assert {one() for one in shipments} == {None}
+
+    gc.disable()  # it comes by the number of objects, however large they are
+    try:
+        play(story)
+    finally:
+        gc.enable()
 
 
 def test_many_pushes_take_few_rounds_and_each_keeps_its_own() -> None:

@@ -135,6 +135,7 @@ class Shipment:
         ending += self._finishing
         for task in ending:
             task.cancel()
+        self._on_vote = self._votes.append  # or this and its round, which hold each other, keep the pack in memory
         if ending:
             await asyncio.gather(*ending, return_exceptions=True)
 
