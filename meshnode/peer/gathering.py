@@ -66,11 +66,17 @@ class Gathering:
         self._are_known = True
         """Whether all that are held are rounds of such writes."""
 
+    def expect_write(self, repository: RepositoryId) -> None:
+        """Note a small write that is likely to begin in a moment; one that does not is forgotten."""
+        self._coming.pop(repository, None)
+        now_s = self._coming[repository] = asyncio.get_running_loop().time()
+        while now_s - self._coming[oldest := next(iter(self._coming))] > BUSY_CHECKS_MS_MAX / 1_000:
+            del self._coming[oldest]
+
     def begin_write(self, repository: RepositoryId) -> None:
         """Note a small write that is likely to want votes in a moment, until `end_write`."""
         self._writes[repository] += 1
-        self._coming.pop(repository, None)
-        self._coming[repository] = asyncio.get_running_loop().time()
+        self.expect_write(repository)
 
     def end_write(self, repository: RepositoryId) -> None:
         """Note that such a write has its answer."""

@@ -103,6 +103,10 @@ class GrpcPeers:
         """Send a short round in one message, with others that wait."""
         return self._whole.prepare(node, stage) if is_short(stage) and self._has_whole_rounds() else None
 
+    def expect_write(self, repository: RepositoryId) -> None:
+        """Have rounds wait a moment for a small write to begin."""
+        self._whole.gathering.expect_write(repository)
+
     def begin_write(self, repository: RepositoryId) -> None:
         """Have rounds wait for that of a small write."""
         self._whole.gathering.begin_write(repository)

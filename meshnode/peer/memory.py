@@ -93,6 +93,9 @@ class MemoryPeers:
     def begin_whole(self, node: NodeId, stage: StagePrepare) -> None:
         """Every round goes by `prepare`."""
 
+    def expect_write(self, repository: RepositoryId) -> None:
+        """No round waits for a write."""
+
     def begin_write(self, repository: RepositoryId) -> None:
         """No round waits for another."""
 

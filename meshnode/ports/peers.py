@@ -144,6 +144,10 @@ class Peers(Protocol):
         """`prepare` for a round that has its objects with it, at less than a task costs. None: it must go by `prepare`."""
         ...
 
+    def expect_write(self, repository: RepositoryId) -> None:
+        """Take note of a small write that is likely to begin here once its record is read. Nothing has to follow."""
+        ...
+
     def begin_write(self, repository: RepositoryId) -> None:
         """Take note of a small write that is being checked: other rounds may wait for its round, to share a call with it."""
         ...

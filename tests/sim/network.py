@@ -166,6 +166,9 @@ class SimPeers:
             pump.cancel()
             await asyncio.wait({pump})
 
+    def expect_write(self, repository: RepositoryId) -> None:
+        """No round waits for a write."""
+
     def begin_write(self, repository: RepositoryId) -> None:
         """No round waits for another."""
 

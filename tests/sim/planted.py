@@ -402,7 +402,7 @@ def _write_what_was_refused(engine: NodeEngine) -> None:
 
         async def make_draft(at: RecordAt, snapshot: RefsSnapshot) -> Draft | None:
             drafted = await draft(at, snapshot)
-            if drafted is not None or at.record is None:
+            if drafted is not None or at.record is None or not one.pack.size_bytes:
                 return drafted
             (oid,) = one.pack.pack.objects  # type: ignore[attr-defined]
             edits = tuple(RefEdit(name, snapshot.refs.get(name), RefValue(oid)) for name in one.names)

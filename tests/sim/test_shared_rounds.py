@@ -20,11 +20,13 @@ from meshnode.core.formats import POSITIONS
 from meshnode.core.keys import RECORDS
 from meshnode.core.round import ReplicaKey, carrier_of
 from meshnode.engine.ground.activity import BUSY_WRITES
+from meshnode.engine.ground.records import Found
 from meshnode.engine.replica.write_log import Selection
 from meshnode.engine.write import links
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.engine.write.shared_rounds import MEDIUM_BYTES_MAX, ROUND_BYTES_MAX, NeedsGit, SharedRounds, SmallWrite
+from meshnode.engine.write.shipping import Shipment
 from meshnode.engine.write.writer import Request
 from meshnode.git.memory.packs import MemorySmallPush
 from meshnode.peer.memory import MemoryPeers
@@ -496,7 +498,7 @@ def test_a_write_that_was_overtaken_and_is_refused_by_git_leaves_nothing() -> No
 
     async def story(cluster: MemoryCluster) -> None:
         await begin(cluster)
-        delivery = Delivery.to(cluster.engine("n1").writer, await cluster.record(NAME))
+        delivery = Delivery.to(cluster.engine("n1").writer, Found(await cluster.record(NAME)))
 
         async def refuse(*_: object) -> None:
             raise RefConflict("the reference moved")

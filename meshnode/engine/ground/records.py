@@ -70,6 +70,17 @@ class RecordAt:
             ) from error
 
 
+@struct()
+class Found:
+    """The active record behind a name, for a write."""
+
+    record: Record
+    base: RecordAt | None = None
+    """The same with all that a round is built on, where one get brought it."""
+    asked_s: float = 0.0
+    """When that was asked for, by the loop's clock."""
+
+
 def listing_mark(before: Record | None, after: Record, partition: Partition) -> list[Put]:
     """What must be written together with `after`: the listing mark, where a move's node comes to be listed."""
     if not comes_to_list(before, after, partition):
@@ -170,11 +181,22 @@ class Records:
             self._note_name(name, repository)
             if repository == guess:
                 record = self._decode(entries[1])
-                if record is not None and record.state is RepositoryState.ACTIVE and record.name == name:
+                if record is not None and _has_name(record, name):
                     self.note_record(record)
                     await self.learn(record)
                     return record
         raise RepositoryNotFound("the repository is being renamed or deleted; try again", name=name)
+
+    async def find_to_write(self, name: RepositoryName, *, is_lone: bool) -> Found:
+        """`find`; for a write that likely `is_lone` also what `read` gives, where the same get can bring it. Raises as `find`."""
+        if is_lone and (place := self._places.get(name)) is not None:
+            asked_s, partition, repository = asyncio.get_running_loop().time(), place[0], place[1].repository
+            named, found, placed, config = await self.get([name_key(name), *_base_keys(repository, partition)])
+            record = self._decode(found) if named is not None and named.value == repository.encode() else None
+            if record is not None and _has_name(record, name) and record.partition == partition and placed is not None:
+                await self.learn(record)
+                return Found(record, _record_at(record, found, placed, config), asked_s)
+        return Found(await self.find(name))
 
     def encode(self, record: Record) -> bytes:
         """A record as it is to be written; whoever reads that here soon after need not decode it."""
@@ -239,9 +261,7 @@ class Records:
     async def read_at(self, repository: RepositoryId, partition: PartitionId) -> RecordAt:
         """Record and partition at one revision, fresh. `partition` is a guess where there is a record, else it counts."""
         for _ in range(GUESSES_MAX):
-            found, placed, config = await self.get(
-                [record_key(repository), partition_key(partition), config_key(repository)]
-            )
+            found, placed, config = await self.get(_base_keys(repository, partition))
             record = self._decode(found)
             if record is not None and record.partition != partition:
                 partition = record.partition
@@ -249,18 +269,31 @@ class Records:
             elif placed is None:
                 raise RepositoryNotFound("no such partition in the catalog", partition=partition)
             else:
-                return RecordAt(
-                    record=record,
-                    record_revision=0 if found is None else found.revision,
-                    partition=decode_partition(placed.value),
-                    partition_revision=placed.revision,
-                    config_entry=None if config is None else config.value,
-                    config_revision=0 if config is None else config.revision,
-                )
+                return _record_at(record, found, placed, config)
         raise ReplicaBehind("the repository moves from partition to partition; try again", repository=repository)
 
     def _decode(self, entry: Entry | None) -> Record | None:
         return None if entry is None else self._written.peek(entry.value) or decode_record(entry.value)
+
+
+def _has_name(record: Record, name: RepositoryName) -> bool:
+    return record.state is RepositoryState.ACTIVE and record.name == name
+
+
+def _base_keys(repository: RepositoryId, partition: PartitionId) -> list[str]:
+    return [record_key(repository), partition_key(partition), config_key(repository)]
+
+
+def _record_at(record: Record | None, found: Entry | None, placed: Entry, config: Entry | None) -> RecordAt:
+    """What the entries of `_base_keys` say; `record` is the first one's."""
+    return RecordAt(
+        record=record,
+        record_revision=0 if found is None else found.revision,
+        partition=decode_partition(placed.value),
+        partition_revision=placed.revision,
+        config_entry=None if config is None else config.value,
+        config_revision=0 if config is None else config.revision,
+    )
 
 
 def _cancel(waiting: Sequence[_Waiter]) -> None:

@@ -30,7 +30,7 @@ from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.avoidance import AskedRead, ReadAvoidance
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.read_refusals import ReadRefusals
-from meshnode.engine.ground.records import Records
+from meshnode.engine.ground.records import Found, Records
 from meshnode.engine.ground.site import Site
 from meshnode.ports import Consistency, ConsistencyLevel, Router, Trouble
 
@@ -177,11 +177,11 @@ class CandidateRouter:
             candidates = self._ranked(name, record)
             if candidates[:1] == [own]:
                 return candidates
-        candidates, record = await self.leaders(name)
-        if record is None:
+        candidates, found = await self.leaders(name)
+        if found is None:
             return self.own_first(candidates) if self.is_everywhere() else candidates
         if candidates[0] == own:
-            self._found.put(name, (now_ms, record))
+            self._found.put(name, (now_ms, found.record))
         return candidates
 
     def own_first(self, leaders: list[NodeId]) -> list[NodeId]:
@@ -200,19 +200,20 @@ class CandidateRouter:
             )
         return self._everywhere[1]
 
-    async def leaders(self, name: RepositoryName) -> tuple[list[NodeId], Record | None]:
+    async def leaders(self, name: RepositoryName, *, is_lone: bool = False) -> tuple[list[NodeId], Found | None]:
         """Nodes that may lead a write, the preferred one first, and the record that says so; None where there is none.
 
         The name ranks them, which is there before the repository is: who leads the push that creates it leads those after.
+        `is_lone` as of `Records.find_to_write`.
         """
         try:
-            record: Record | None = await self.records.find(name)
+            found = await self.records.find_to_write(name, is_lone=is_lone)
         except RepositoryNotFound:
-            record = None
-        candidates = self._ranked(name, record)
+            found = None
+        candidates = self._ranked(name, None if found is None else found.record)
         if not candidates:
             raise ReadOnly("no consistent replica is online to lead the write; try again")
-        return candidates, record
+        return candidates, found
 
     def _ranked(self, name: RepositoryName, record: Record | None) -> list[NodeId]:
         nodes: Iterable[NodeId] = (

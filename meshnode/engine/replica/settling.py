@@ -80,14 +80,14 @@ class Settling:
             MeshError: it cannot be done now.
         """
         state = await self.load(key)
-        if _is_settled(state, record):
+        if is_settled(state, record):
             return state
         time_ms += 0 if state is None else sum(waiting.extra_ms for waiting in state.prepared)
         now_s = asyncio.get_running_loop().time
         due_s = now_s() + time_ms / 1_000
         if key in self._applying and await ends_within(self._applying[key], time_ms / 1_000):
             state = await self.load(key)
-            if _is_settled(state, record):
+            if is_settled(state, record):
                 return state
         while True:
             task = self._running.get(key)
@@ -174,5 +174,6 @@ class Settling:
         )
 
 
-def _is_settled(state: ReplicaState | None, record: Record) -> bool:
+def is_settled(state: ReplicaState | None, record: Record) -> bool:
+    """Whether a replica has applied just what the record says, and has no other round in its journal."""
     return state is not None and not state.prepared and state.round_id == record.round_id

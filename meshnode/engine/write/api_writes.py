@@ -32,7 +32,7 @@ from meshnode.core.refs import RefEdit, edits_between
 from meshnode.core.request_marks import decode_request_mark, request_mark_key
 from meshnode.core.round import ReplicaKey, WriteKind
 from meshnode.core.soft_delete import SoftDelete, encode_soft_delete, is_soft_deleted, soft_deleted_name
-from meshnode.engine.ground.records import RecordAt
+from meshnode.engine.ground.records import Found, RecordAt
 from meshnode.engine.moves.initial_placement import InitialPlacements
 from meshnode.engine.replica.own_faults import own_faults_first
 from meshnode.engine.write.edits import FIRST_BRANCHES, chooses_head, new_tips, plan_changes
@@ -239,8 +239,9 @@ class ApiWrites:
         A repetition is looked for before it is made: it would undo what came after the first time, where no value is
         expected or the expected one is there again.
         """
-        record = await self.writer.records.find(name)
-        work = self._update_refs(name, record, changes, Request(request_key, actor))
+        found = await self.shared.find(name)
+        record = found.record
+        work = self._update_refs(name, found, changes, Request(request_key, actor))
         write = self.writer.site.supervisor.spawn("update-refs", work)
         return await unless_stalled(
             write, partial(self.writer.is_dispensable, record.key, record), abandon=lambda: True
@@ -249,8 +250,9 @@ class ApiWrites:
     # ------------------------------------------------------------ inside
 
     async def _update_refs(
-        self, name: RepositoryName, record: Record, changes: Sequence[RefChange], request: Request
+        self, name: RepositoryName, found: Found, changes: Sequence[RefChange], request: Request
     ) -> WriteResult:
+        record = found.record
         key, request_key, actor = record.key, request.request_key, request.actor
 
         async def draft(at: RecordAt, snapshot: RefsSnapshot | None, *, is_shared: bool = False) -> Draft | None:
@@ -274,7 +276,7 @@ class ApiWrites:
             async with self.writer.turns.take(key, actor), own_faults_first(self.writer.replicas, key):
                 if self.shared.is_allowed and len(changes) <= SHARED_CHANGES_MAX and not chooses_head(changes):
                     with suppress(NeedsGit):
-                        return await self._share(record, changes, partial(draft, is_shared=True), request)
+                        return await self._share(found, changes, partial(draft, is_shared=True), request)
                 return await self._write(record, draft, request)
         except MeshError as refusal:
             if not refusal.nothing_written:
@@ -282,9 +284,10 @@ class ApiWrites:
             return await self._repetition(name, changes, request, refusal)
 
     async def _share(
-        self, record: Record, changes: Sequence[RefChange], draft: MakeDraft, request: Request
+        self, found: Found, changes: Sequence[RefChange], draft: MakeDraft, request: Request
     ) -> WriteResult:
         """Change references together with others. Raises NeedsGit, and then nothing was done."""
+        record = found.record
         await self.writer.check_may_coordinate(record)
         packs, key = self.writer.replicas.disk.packs, record.key
         await self.writer.catch_up(record)
@@ -300,6 +303,7 @@ class ApiWrites:
             request=request,
             on_deciding=lambda: None,
             since_ms=self.writer.site.clock.monotonic_ms(),
+            found=found,
         )
         return await self.shared.write(key, write) or await self._as_it_is(record)
 

@@ -30,7 +30,7 @@ from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey
-from meshnode.engine.ground.records import RecordAt
+from meshnode.engine.ground.records import Found, RecordAt
 from meshnode.engine.replica.own_faults import check_files, own_faults_first
 from meshnode.engine.write.broken_tips import find_reasons
 from meshnode.engine.write.edits import new_tips
@@ -123,11 +123,15 @@ class Delivery:
         self._kept: KeptPack | None = None
         """The pack that came, until the delivery ends."""
         self._passage: Passage | None = None
+        self._found: Found | None = None
 
     @classmethod
-    def to(cls, writer: Writer, record: Record) -> Delivery:
+    def to(cls, writer: Writer, found: Found) -> Delivery:
         """One write to a repository that exists."""
-        return cls(writer, record, record.name, record.key, record.object_format)
+        record = found.record
+        delivery = cls(writer, record, record.name, record.key, record.object_format)
+        delivery._found = found
+        return delivery
 
     @property
     def round_id(self) -> RoundId:
@@ -230,6 +234,7 @@ class Delivery:
                     request=await make_request(),
                     on_deciding=self._on_deciding,
                     since_ms=writer.site.clock.monotonic_ms(),
+                    found=self._found,
                     rounds_left=self.attempts_max,
                 )
                 return await shared.write(key, write)

@@ -34,6 +34,7 @@ from meshnode.core.request_marks import request_mark_key
 from meshnode.core.round import WriteKind
 from meshnode.engine.ground.kept_body import BodyRoom, KeptBody
 from meshnode.engine.ground.membership import ClusterMembership
+from meshnode.engine.ground.records import Found
 from meshnode.engine.ground.router import CandidateRouter, is_read_here_first
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.reader import Reader
@@ -186,8 +187,8 @@ class GitTransport:
     ) -> TransportReply:
         """Find a leader, one of `asked` only where there is no other. `awaited`: the outcome of a push that has just come in."""
         errors = _Errors()
-        nodes, known = ([self.site.own], None) if request.is_forwarded else await self.router.leaders(request.name)
-        usual = nodes[0]
+        nodes, found = ([self.site.own], None) if request.is_forwarded else await self._leaders(request)
+        usual, known = nodes[0], None if found is None else found.record
         if awaited and self._is_better_here(request, known, awaited):
             nodes = self.router.own_first(nodes)
         guessed = nodes[0] if nodes[0] != usual and request.is_small else None
@@ -199,24 +200,32 @@ class GitTransport:
                     return await self._hand_over(node, request, small, known)
                 if node != self.site.own:
                     return await self.remote.receive_pack(node, replace(request, is_forwarded=True), body)
-                record = await self._open_for_push(request, known if node == nodes[0] else None)
+                opened = await self._open_for_push(request, found if node == nodes[0] else None)
             except OutcomeUnknown:
                 self.membership.suspect(node)
                 raise
             except ELSEWHERE as error:
                 self._passed_over(request, node, error, errors)
                 continue
-            outcome = PushOutcome()
+            outcome, record = PushOutcome(), None if opened is None else opened.record
             return TransportReply(
                 generation=Generation(0) if record is None else record.generation,
                 body=self._push(
-                    request, record, once(small) if request.is_small else body, outcome, is_guess=node == guessed
+                    request, opened, once(small) if request.is_small else body, outcome, is_guess=node == guessed
                 ),
                 node=self.site.own,
                 repository=None if record is None else record.repository,
                 outcome=outcome,
             )
         raise errors.last
+
+    async def _leaders(self, request: TransportRequest) -> tuple[list[NodeId], Found | None]:
+        """As `CandidateRouter.leaders`. Rounds wait for a lone writer's small push already while its record is read."""
+        likely = self.writer.records.last_known_id(request.name) if request.is_small else None
+        if likely is None or not self.lone.has_one(likely):
+            return await self.router.leaders(request.name)
+        self.writer.peers.expect_write(likely)
+        return await self.router.leaders(request.name, is_lone=True)
 
     def _is_better_here(self, request: TransportRequest, known: Record | None, outcome: PushOutcome) -> bool:
         """Whether a push that has just come in is unlikely to meet other writes, and can do without the usual leader.
@@ -256,25 +265,25 @@ class GitTransport:
 
     # ------------------------------------------------------------ pushes led by this node
 
-    async def _open_for_push(self, request: TransportRequest, known: Record | None) -> Record | None:
+    async def _open_for_push(self, request: TransportRequest, known: Found | None) -> Found | None:
         """The record of a repository this node can lead a push to; None: the push will create it, or has.
 
         `known`: the record, where it was read for this push just now.
         """
         try:
-            record = known or await self.reader.find(request.name)
+            found = known or await self.shared.find(request.name)
         except RepositoryNotFound:
             if request.may_create and not request.since:
                 return None
             raise  # or a repository that was deleted after the first leader had done the push would come back
-        await self.writer.check_may_coordinate(record)
+        await self.writer.check_may_coordinate(found.record)
         if request.since == 0 and request.may_create:
             return None  # the mark of its creation tells whether this is the one that the first leader made
-        if request.since_repository not in {None, record.repository}:
+        if request.since_repository not in {None, found.record.repository}:
             raise RepositoryNotFound("the name was given to another repository", name=request.name)
-        return record
+        return found
 
-    async def _find_created(self, request: TransportRequest, mark: str | None) -> Record | None:
+    async def _find_created(self, request: TransportRequest, mark: str | None) -> Found | None:
         """The repository that this push has made before, or else who has its name by now; None: it is to be made."""
         made = None if mark is None else await self.writes.find_marked(mark)
         try:
@@ -282,12 +291,12 @@ class GitTransport:
         except RepositoryNotFound:
             return None
         await self.writer.check_may_coordinate(record)
-        return record
+        return Found(record)
 
     async def _push(
         self,
         request: TransportRequest,
-        record: Record | None,
+        found: Found | None,
         body: AsyncIterator[bytes],
         outcome: PushOutcome,
         *,
@@ -300,13 +309,14 @@ class GitTransport:
         A client that is about to send a large body first sends a request without commands, to see whether it may
         (remote-curl's probe); it gets an empty answer and creates nothing.
         """
+        record = None if found is None else found.record
         push = await self.push_protocol.read_push(body, DEFAULT_FORMAT if record is None else record.object_format)
         if not push.commands:
             return
         since = request.since
         if since is None:
             since = Generation(0) if record is None else record.generation
-        run = await self._prepare(request, record, push, since)
+        run = await self._prepare(request, found, push, since)
         if is_guess:
             run.lose_once()
         task = self.site.supervisor.spawn("push", run.run(is_small=request.is_small))
@@ -330,16 +340,14 @@ class GitTransport:
                 task.cancel()
                 await asyncio.wait({task}, timeout=STALLED_END_S if stalled_s else None)
 
-    async def _prepare(
-        self, request: TransportRequest, record: Record | None, push: Push, since: Generation
-    ) -> PushRun:
+    async def _prepare(self, request: TransportRequest, found: Found | None, push: Push, since: Generation) -> PushRun:
         """The push to what is there, or the one that creates it."""
         is_again = request.since is not None
-        if record is None:
+        if found is None:
             key, names = request.request_key, (request.name,)
             mark = request_mark_key(WriteKind.CREATE, names, request_key=key, actor=request.actor)
-            record = await self._find_created(request, mark)
-        if record is None:
+            found = await self._find_created(request, mark)
+        if found is None:
             return FirstPush(
                 writes=self.writes,
                 place=self.writes.places.draw(),
@@ -354,7 +362,7 @@ class GitTransport:
             )
         return PushRun(
             writer=self.writer,
-            delivery=Delivery.to(self.writer, record),
+            delivery=Delivery.to(self.writer, found),
             shared=self.shared,
             protocol=self.push_protocol,
             name=request.name,

@@ -59,6 +59,11 @@ class LoneWriters:
         self._last.put(record.repository, _Push(outcome, record.generation, in_a_row))
         return in_a_row
 
+    def has_one(self, repository: RepositoryId) -> bool:
+        """Whether the last push through this node was a lone writer's."""
+        last = self._last.peek(repository)
+        return last is not None and last.in_a_row >= IN_A_ROW
+
     @contextmanager
     def foreign_pack(self, repository: RepositoryId) -> Iterator[None]:
         """The time in which another node sends the pack of a round, up to the vote on it."""

@@ -29,7 +29,7 @@ from meshnode.core.refs import RefEdit
 from meshnode.core.repository_config import decode_repository_config
 from meshnode.core.round import WriteKind
 from meshnode.engine.ground.entry_feed import EntryFeed
-from meshnode.engine.ground.records import RecordAt
+from meshnode.engine.ground.records import Found, RecordAt
 from meshnode.engine.ground.site import Site
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.edits import new_tips, plan_mirror
@@ -155,7 +155,7 @@ class Mirrors:
             pack = None
             if wants:
                 pack = await stack.enter_async_context(aclosing(self.remotes.fetch(remote, wants, haves)))
-            return await Delivery.to(self.writer, record).run(pack, edits, draft, request) is not None
+            return await Delivery.to(self.writer, Found(record)).run(pack, edits, draft, request) is not None
 
     async def _tell(self, repository: RepositoryId, failure: str, config_revision: int) -> None:
         """Note how it went, where that is news and the repository is still configured as it was."""

@@ -20,10 +20,9 @@ from typing import Final
 
 from meshnode.base.errors import Fenced, InvalidRequest, RefConflict, ReplicaBehind
 from meshnode.base.ids import HEAD, SYMBOLIC, ObjectId, RefValue, symbolic_target
-from meshnode.core.record import Record
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
-from meshnode.engine.ground.records import RecordAt
+from meshnode.engine.ground.records import Found, RecordAt
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.replica.own_faults import own_faults_first
 from meshnode.engine.write.delivery import Delivery, MakeDeliveryDraft
@@ -77,7 +76,8 @@ class ApiOperations:
         self, target: Target, operation: OperationRequest, parts: AsyncIterator[FilePart] | None = None
     ) -> OperationResult:
         """Build what is wished for on the reference as it is, and write it: one round, or nothing."""
-        record = await self.writer.records.find(target.repository)
+        found = await self.shared.find(target.repository)
+        record = found.record
         await self.writer.check_may_coordinate(record)
         key = record.key
         run: _Run | None = None
@@ -89,7 +89,7 @@ class ApiOperations:
                 self.workshops.open(key, record.object_format) as workshop,
             ):
                 run = _Run(self, target, key, workshop, await self.recipes.prepare(operation, workshop, parts))
-                return await run.run(record)
+                return await run.run(found)
 
         return await unless_stalled(
             self.supervisor.spawn("operation", work()),
@@ -123,10 +123,10 @@ class _Run:
         self._delivery.is_abandoned = True
         return not self._delivery.is_deciding
 
-    async def run(self, record: Record) -> OperationResult:
-        """`record` was read for this operation; it will do for the first attempt, unless another one writes before."""
+    async def run(self, found: Found) -> OperationResult:
+        """`found` was read for this operation; it will do for the first attempt, unless another one writes before."""
         places, key, target = self._operations.places, self._key, self._target
-        known = None if places.is_taken(key, target.ref) else record
+        known = None if places.is_taken(key, target.ref) else found
         async with places.take(key, target.ref, target.actor), self._writer.turns.take(key, target.actor):
             for attempt in range(1, ATTEMPTS_MAX + 1):
                 try:
@@ -151,8 +151,8 @@ class _Run:
         if leader != self._writer.site.own:
             raise ReplicaBehind("another node leads the repository's writes now; nothing was written", leader=leader)
 
-    async def _attempt(self, known: Record | None) -> OperationResult:
-        record, snapshot = await self._writer.base(self._key, known)
+    async def _attempt(self, known: Found | None) -> OperationResult:
+        record, snapshot = await self._writer.base(self._key, None if known is None else known.record)
         done = await self._repetition()
         if done is not None:
             return done
@@ -169,7 +169,7 @@ class _Run:
                 merged=made.merged,
                 stopped_at=made.stopped_at,
             )
-        return await self._write(record, base, made)
+        return await self._write(known or Found(record), base, made)
 
     def _head(self, snapshot: RefsSnapshot) -> ObjectId | None:
         """What the reference holds. Raises RefConflict where that is not what is expected."""
@@ -183,8 +183,8 @@ class _Run:
             raise InvalidRequest("the reference is symbolic; name the one it leads to", ref=target.ref)
         return None if actual is None else ObjectId(actual)
 
-    async def _write(self, record: Record, base: Base, made: Made) -> OperationResult:
-        delivery = self._delivery = Delivery.to(self._writer, record)
+    async def _write(self, found: Found, base: Base, made: Made) -> OperationResult:
+        delivery = self._delivery = Delivery.to(self._writer, found)
         target = self._target
         old = None if base.head is None else RefValue(base.head)
         new = None if made.new is None else RefValue(made.new)
@@ -216,7 +216,7 @@ class _Run:
             outcome=Outcome.WRITTEN,
             oid=made.new,
             previous=base.head,
-            repository=record.repository,
+            repository=found.record.repository,
             generation=result.generation,
             round_id=result.round_id,
         )

@@ -24,14 +24,15 @@ from meshnode.base.company import CompanyWait
 from meshnode.base.crowds import Crowds
 from meshnode.base.errors import Fenced, MeshError, Overloaded, RepositoryNotFound
 from meshnode.base.fairness import by_turns, has_room
-from meshnode.base.ids import HEAD, RefName
+from meshnode.base.ids import HEAD, RefName, RepositoryName
 from meshnode.base.waits import patience_s
 from meshnode.config import LimitSettings
 from meshnode.core.formats import SHARED_ROUNDS
 from meshnode.core.round import ReplicaKey, Round, Share, shared_round_id
 from meshnode.core.write import Finish, Outcome
-from meshnode.engine.ground.records import RecordAt
+from meshnode.engine.ground.records import Found, RecordAt
 from meshnode.engine.ground.slots import RETRY_AFTER_MS
+from meshnode.engine.replica.settling import is_settled
 from meshnode.engine.write.links import Passage, link_is_full
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.engine.write.rounds import NameChange
@@ -55,6 +56,9 @@ GATHER_MS_MAX: Final = 60
 """How long writes that have met wait for more (`base/crowds.py`): those that the last round answered are on their way back."""
 PAUSE_MS_MAX: Final = 4
 """How long a leader with nothing to do waits for the next of them: all who are there wait with it."""
+FOUND_S_MAX: Final = 0.5
+"""How long the record that a write has found on its coming may be its base. Later a catalog that has gone meanwhile is to refuse it, not
+to leave its publish open."""
 WAITING_MAX: Final = 1_000
 """Most writes that wait for one repository; each holds what `room_for` allows, and inflated what the store has room for."""
 
@@ -76,6 +80,8 @@ class SmallWrite:
     on_deciding: Callable[[], None]
     """Called when a round with the write is about to be sent."""
     since_ms: int
+    found: Found | None = None
+    """What was read of the catalog since the write was asked for."""
     answer: asyncio.Future[WriteResult | None] = field(
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
@@ -118,6 +124,11 @@ class SharedRounds:
         """Whether every node of the cluster knows such rounds."""
         return self._writer.membership.settings().allows(SHARED_ROUNDS)
 
+    async def find(self, name: RepositoryName) -> Found:
+        """The record for a write that this node is to lead. Raises as `Records.find`."""
+        key = self._writer.records.last_known_key(name)
+        return await self._writer.records.find_to_write(name, is_lone=key is not None and not self._crowds.company(key))
+
     @contextmanager
     def room_for(self, size_bytes: int) -> Iterator[None]:
         """Hold room for a pack that is to travel with its round. Raises NeedsGit: there is none.
@@ -159,9 +170,9 @@ class SharedRounds:
                 waiting.remove(write)
 
     async def _run(self, key: ReplicaKey, waiting: list[SmallWrite]) -> None:
-        """Round after round until nobody waits."""
+        """Round after round until nobody waits. One whose client has left is in the list until its own task runs again."""
         try:
-            while waiting:
+            while not all(write.answer.done() for write in waiting):
                 await self._crowds.gather(key, waiting)
                 try:
                     async with self._writer.slots.hold(key):
@@ -177,7 +188,7 @@ class SharedRounds:
 
     async def _share(self, key: ReplicaKey, waiting: list[SmallWrite]) -> None:
         """One round of those that wait; whoever has to wait for the next one stays in `waiting`."""
-        at = await self._writer.records.read(key)
+        at = await self._base_of_lone(key, waiting) or await self._writer.records.read(key)
         if not waiting:
             return
         size_bytes = min(sum([write.pack.stored_bytes for write in waiting]), ROUND_BYTES_MAX)
@@ -186,6 +197,16 @@ class SharedRounds:
                 await self._wait_for(key, passage, waiting)
                 at = await self._writer.records.read(key)
             await self._lead(key, at, waiting, passage)
+
+    async def _base_of_lone(self, key: ReplicaKey, waiting: Sequence[SmallWrite]) -> RecordAt | None:
+        """What a write that is alone has found, unless the replica has heard of a round since: it saves a trip to the catalog.
+
+        It was true during the write, so a refusal may rest on it; and the publish is conditional on all of it.
+        """
+        found = waiting[0].found if len(waiting) == 1 else None
+        if found is None or asyncio.get_running_loop().time() - found.asked_s > FOUND_S_MAX:
+            return None
+        return found.base if is_settled(await self._writer.replicas.load(key), found.record) else None
 
     async def _wait_for(self, key: ReplicaKey, passage: Passage, waiting: Sequence[SmallWrite]) -> None:
         """Wait for room. A write whose caller would not see the end of its round is refused meanwhile. Raises Overloaded."""
@@ -224,7 +245,7 @@ class SharedRounds:
             try:
                 write.end(writer.result(one, finish))
             except Fenced as fenced:
-                write.rounds_left -= 1
+                write.rounds_left, write.found = write.rounds_left - 1, None
                 if write.rounds_left and not write.answer.done():
                     waiting.append(write)  # somebody else was faster, or the configuration changed: drafted anew
                 else:

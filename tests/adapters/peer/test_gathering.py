@@ -200,6 +200,27 @@ def test_the_first_round_of_a_burst_waits_for_writes_that_are_being_checked_and_
     run_virtual(story())
 
 
+@pytest.mark.parametrize(("does_begin", "end_ms"), [(True, 5), (False, CHECKS_MS)])
+def test_a_round_waits_for_a_write_whose_record_is_being_read(does_begin, end_ms):
+    """Else a flood over etcd went in a third more calls."""
+
+    async def story():
+        ends = Ends()
+        ends.gathering.begin_write("a")
+        ends.gathering.expect_write("b")
+        assert ends.gathering.enter("of a", "a")
+        await asyncio.sleep(0.005)
+        if does_begin:
+            ends.gathering.begin_write("b")
+            assert ends.gathering.enter("of b", "b")
+        await asyncio.sleep(1)
+        assert ends.at_ms == [end_ms]
+        ends.gathering.expect_write("c")
+        assert list(ends.gathering._coming) == ["c"]
+
+    run_virtual(story())
+
+
 def test_a_write_that_waits_for_something_else_keeps_one_round_for_a_moment_and_none_later():
     async def story():
         ends = Ends()

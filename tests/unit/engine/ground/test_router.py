@@ -14,6 +14,7 @@ from meshnode.core.record import Record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.read_refusals import BACK_OFF_MS, ENTRIES_MAX, LAG_MAX, ReadRefusals
+from meshnode.engine.ground.records import Found
 from meshnode.engine.ground.router import LEADING_MS, CandidateRouter
 from meshnode.ports import Consistency, ConsistencyLevel, Trouble
 from tests.unit.auth.parties import StillClock
@@ -45,6 +46,9 @@ class Books:
         if self.record is None:
             raise CatalogUnavailable("away")
         return self.record
+
+    async def find_to_write(self, name: RepositoryName, **_: bool) -> Found:
+        return Found(await self.find(name))
 
 
 @dataclass

@@ -112,7 +112,7 @@ def test_an_operation_at_a_disk_that_hangs_is_given_up_and_not_gone_on_with(is_u
         writer = AsyncMock(turns=WriteTurns(LimitSettings()), is_dispensable=lambda *_: True)
         operations = ApiOperations(
             writer=writer,
-            shared=None,
+            shared=AsyncMock(),
             workshops=Mock(open=lambda *_: nullcontext()),
             recipes=AsyncMock(**{"prepare": attempt} if step == "upload" else {}),
             supervisor=supervisor,
