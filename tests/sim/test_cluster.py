@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
@@ -34,8 +35,14 @@ NAME = "demo/one"
 Story = Callable[[MemoryCluster], Awaitable[None]]
 
 
-def play(story: Story, *, count: int = 3, factor: int = 3) -> None:
-    """Run a story on a fresh cluster in virtual time."""
+def play(story: Story, *, count: int = 3, factor: int = 3, defect: type[Exception] | None = None) -> None:
+    """Run a story on a fresh cluster in virtual time. A failed task of a node fails it, but for a `defect` that it plants, whatever clients were told."""
+    defects = []
+
+    def note(record: logging.LogRecord) -> bool:
+        if record.getMessage() == "task_failed":
+            defects.append(record.exc_info[1])
+        return True
 
     async def run() -> None:
         cluster = MemoryCluster([f"n{number}" for number in range(1, count + 1)], factor=factor)
@@ -45,7 +52,13 @@ def play(story: Story, *, count: int = 3, factor: int = 3) -> None:
         finally:
             await cluster.stop()
 
-    run_virtual(run())
+    engine = logging.getLogger("meshnode.engine")
+    engine.addFilter(note)
+    try:
+        run_virtual(run())
+    finally:
+        engine.removeFilter(note)
+    assert not [one for one in defects if type(one) is not defect]
 
 
 def test_a_write_is_read_at_every_node_at_once() -> None:

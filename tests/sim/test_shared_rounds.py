@@ -476,9 +476,8 @@ def test_whatever_goes_wrong_nobody_waits_for_ever(monkeypatch: pytest.MonkeyPat
             await push(cluster, "n1", NAME, [(branch(1), "", B)])
         monkeypatch.undo()
         assert "ok refs/" in await push(cluster, "n1", NAME, [(branch(1), "", B)])
-        assert RepositoryName(NAME)
 
-    play(story)
+    play(story, defect=ZeroDivisionError)
 
 
 class Overtaken:
