@@ -117,7 +117,7 @@ class PushRun:
                 self.obstacle = None if isinstance(error, Undone) else error
                 return self._protocol.format_fatal(self._push, str(error))
             log.info("push_refused", extra={"error": str(error), "repository": self._name})
-            refusal = error.message
+            refusal, self._errors = error.message, dict(self._unfit)  # what a draft found may have been out of date
             messages.append(error.message)
             if isinstance(error, Corrupt) or is_machine_fault(error):  # others may have what is lost here
                 self.obstacle = ReplicaBehind(error.message, node=self._writer.site.own)

@@ -89,6 +89,9 @@ class SmallWrite:
     """When it is refused if it still waits for room on the link, by the loop's clock."""
     rounds_left: int = ATTEMPTS_MAX
     """In how many more rounds it may be that come to nothing."""
+    is_late: bool = True
+    """Whether it came after the last base was asked for. That may lack what its writer has been told: only a publish, which shows
+    that it does not, answers it on that base."""
 
     def refuse(self, error: BaseException) -> None:
         """Give it its error, unless nobody waits for an answer any more."""
@@ -188,25 +191,33 @@ class SharedRounds:
 
     async def _share(self, key: ReplicaKey, waiting: list[SmallWrite]) -> None:
         """One round of those that wait; whoever has to wait for the next one stays in `waiting`."""
-        at = await self._base_of_lone(key, waiting) or await self._writer.records.read(key)
+        at = await self._base(key, waiting)
         if not waiting:
             return
         size_bytes = min(sum([write.pack.stored_bytes for write in waiting]), ROUND_BYTES_MAX)
         with self._writer.links.passage(at.partition.replicas, size_bytes) as passage:
             if not passage.take():
                 await self._wait_for(key, passage, waiting)
-                at = await self._writer.records.read(key)
+                at = await self._base(key, waiting)
             await self._lead(key, at, waiting, passage)
 
-    async def _base_of_lone(self, key: ReplicaKey, waiting: Sequence[SmallWrite]) -> RecordAt | None:
-        """What a write that is alone has found, unless the replica has heard of a round since: it saves a trip to the catalog.
+    async def _base(self, key: ReplicaKey, waiting: Sequence[SmallWrite]) -> RecordAt:
+        """What those who wait now are drafted on.
 
-        It was true during the write, so a refusal may rest on it; and the publish is conditional on all of it.
+        For one that is alone, what it has found will do, unless the replica has heard of a round since: that was true during the
+        write, so a refusal may rest on it; and the publish is conditional on all of it.
         """
+        for write in waiting:
+            write.is_late = False
         found = waiting[0].found if len(waiting) == 1 else None
-        if found is None or asyncio.get_running_loop().time() - found.asked_s > FOUND_S_MAX:
-            return None
-        return found.base if is_settled(await self._writer.replicas.load(key), found.record) else None
+        if (
+            found is not None
+            and found.base is not None
+            and asyncio.get_running_loop().time() - found.asked_s <= FOUND_S_MAX
+            and is_settled(await self._writer.replicas.load(key), found.record)
+        ):
+            return found.base
+        return await self._writer.records.read(key)
 
     async def _wait_for(self, key: ReplicaKey, passage: Passage, waiting: Sequence[SmallWrite]) -> None:
         """Wait for room. A write whose caller would not see the end of its round is refused meanwhile. Raises Overloaded."""
@@ -303,6 +314,7 @@ async def _draft(
     """
     together: list[tuple[SmallWrite, Draft]] = []
     alone: list[tuple[SmallWrite, Draft]] = []
+    undecided: list[SmallWrite] = []
     names = _Names()
     while chosen := _choose(waiting, names, [write for write, _ in (*together, *alone)], bytes_max):
         for write in chosen:
@@ -312,10 +324,12 @@ async def _draft(
         for write, draft in zip(chosen, drafts, strict=True):
             if draft is None:
                 names.free(write.names)
+                undecided.append(write)
             elif draft.is_head_chosen or any(edit.name == HEAD for edit in draft.edits):
                 alone.append((write, draft))
             else:
                 together.append((write, draft))
+    waiting[:0] = [write for write in undecided if not write.answer.done()]
     together = [(write, draft) for write, draft in together if not write.answer.done()]
     alone = [(write, draft) for write, draft in alone if not write.answer.done()]
     if not alone:
@@ -325,15 +339,16 @@ async def _draft(
 
 
 async def _draft_one(write: SmallWrite, at: RecordAt, snapshot: RefsSnapshot) -> Draft | None:
-    """The draft of a write; None where it has its answer already."""
+    """The draft of a write; None where it has its answer already, or `is_late` and has to be drafted on the next base."""
     try:
         if not await write.pack.stands_firm():
             raise NeedsGit
         draft = await write.make_draft(at, snapshot)
     except Exception as error:  # noqa: BLE001 - whatever it is, it is this one's alone
-        write.refuse(error)
+        if not write.is_late:
+            write.refuse(error)
         return None
-    if draft is None:
+    if draft is None and not write.is_late:
         write.end(None)
     return draft
 

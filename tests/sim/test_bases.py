@@ -1,9 +1,10 @@
-"""A small write that is alone is built on the record that it found on its coming, whatever becomes of that before its round."""
+"""A small write is judged by a record that was read after it came; one that is alone by the first, whatever becomes of that."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from itertools import count
 
@@ -173,5 +174,67 @@ def test_a_write_whose_client_leaves_at_any_moment_keeps_no_loop_busy(turns: int
         await asyncio.gather(push(cluster, "n1", NAME, [(MAIN, A, B)]), return_exceptions=True)
         assert f"ok {NEW}" in await push(cluster, "n1", NAME, [(NEW, "", C)])
         assert next(looks) <= 3
+
+    play(story)
+
+
+async def hold_a_draft(cluster: MemoryCluster) -> tuple[asyncio.Future, asyncio.Event]:
+    """A write at n1 that takes long to draft, as one does for which git has to find a fast-forward; and what lets it go on."""
+    shared, is_drafting, may_end = cluster.engine("n1").shared, asyncio.Event(), asyncio.Event()
+
+    async def write(key, one):
+        del shared.write
+
+        async def slowly(*arguments):
+            is_drafting.set()
+            await may_end.wait()
+            return await one.make_draft(*arguments)
+
+        return await shared.write(key, replace(one, make_draft=slowly))
+
+    shared.write = write
+    slow = asyncio.ensure_future(cluster.set_ref("n1", NAME, A, ref=NEW))
+    await is_drafting.wait()
+    return slow, may_end
+
+
+def test_a_push_that_gets_no_second_draft_is_not_told_what_the_first_one_found() -> None:
+    async def away(_: CatalogCall) -> None:
+        raise CatalogUnavailable("away")
+
+    async def story(cluster: MemoryCluster) -> None:
+        await begin(cluster)
+        slow, may_end = await hold_a_draft(cluster)
+        await cluster.set_ref("n2", NAME, B, ref=TOPIC)
+        late = asyncio.ensure_future(push(cluster, "n1", NAME, [(TOPIC, B, C)]))
+        await asyncio.sleep(0.1)
+        cluster.engine("n1").world.catalog.hook = away
+        may_end.set()
+        report, _ = await asyncio.gather(late, slow, return_exceptions=True)
+        assert f"ng {TOPIC} away" in report
+
+    play(story)
+
+
+@pytest.mark.parametrize("way", ["push", "api", "api, whatever is there"])
+@pytest.mark.parametrize("news", ["reference", "configuration"])
+def test_a_write_is_not_judged_by_what_was_read_before_it_came(news: str, way: str) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await begin(cluster)
+        await cluster.set_ref("n1", NAME, B, ref="refs/tags/b")
+        await configure(cluster, "n1", DENY_DELETES)
+        slow, may_end = await hold_a_draft(cluster)
+        if news == "reference":
+            await cluster.set_ref("n2", NAME, B, ref=TOPIC)
+        else:
+            await configure(cluster, "n2", {"receive.denyDeletes": "false"})
+        old, new = (B, A) if news == "reference" else (A, "")
+        asyncio.get_running_loop().call_later(0.1, may_end.set)
+        if way == "push":
+            assert f"ok {TOPIC}" in await push(cluster, "n1", NAME, [(TOPIC, old, new)])
+        else:
+            await cluster.set_ref("n1", NAME, new, expected=old if way == "api" else None, ref=TOPIC)
+        await slow
+        assert (await cluster.read_all("n3", NAME)).get(TOPIC, "") == new
 
     play(story)
