@@ -107,6 +107,8 @@ class Auditor:
         self._name_changes: dict[str, int] = {}
         self._soft_deleted: set[str] = set()
         """Repositories with an entry that says so."""
+        self.configs_of: dict[str, list[RepositoryConfig]] = {}
+        """By catalog key, all that ever held."""
         self._configs: dict[str, RepositoryConfig] = {}
         """By catalog key, what holds now."""
         self._changes: list[tuple[Collection[str], asyncio.Event]] = []
@@ -203,6 +205,7 @@ class Auditor:
                     self.count("deleted repository brought back")
             elif key.startswith(CONFIGS):
                 self._configs[key] = NO_CONFIG if entry is None else decode_repository_config(entry.value)
+                self.configs_of.setdefault(key, [NO_CONFIG]).append(self._configs[key])
                 self._story.tell("cat", f"{key[:14]} is configured: {texts_of(self._configs[key])}")
                 self.count("repository configured")
             elif entry is not None and key == CLUSTER:

@@ -26,6 +26,7 @@ from tests.sim.followers import Followers
 from tests.sim.linearizability import Call, Kind
 from tests.sim.plan import CHURN_NAMES, REFS, Operation
 from tests.sim.pushes import Command, Upload, in_pieces, push_bytes, request
+from tests.sim.verdicts import Meanwhile
 from tests.sim.world import World
 
 PATIENCE_S: Final = 25
@@ -55,6 +56,7 @@ class Answer:
     reason: str = ""
     by_ref: dict[str, Ending] = field(default_factory=dict)
     generation: int = 0
+    report: str = ""
 
 
 @dataclass
@@ -291,8 +293,15 @@ class Clients:
         for number in range(TRIES if operation.is_repeated else 1):
             node = await self._pick(operation, name, number)
             self._tell(operation, f"{operation.kind} {name} {what} at {node}")
+            meanwhile = Meanwhile(self._world.auditor, self.ids[name]) if name in self.ids else None
             answer = await self.ask(node, attempt)
             self._tell(operation, f"{answer.ending.value} {answer.reason}")
+            if meanwhile is not None:
+                meanwhile.check_refusal(actor, answer.report or answer.reason)
+                if answer.ending is Ending.DONE and actor not in self._world.auditor.rounds_of:
+                    for change in changes:
+                        if answer.by_ref.get(change.ref) is not Ending.REFUSED:
+                            meanwhile.check_value(actor, change.ref, change.value)
             self._count(f"{operation.kind}: {answer.ending.value}")
             endings.append(answer.ending)
             for change in changes:
@@ -498,7 +507,7 @@ def _answer_of(report: str, refs: Sequence[str]) -> Answer:
     ending = Ending.OPEN if Ending.OPEN in endings else Ending.DONE if Ending.DONE in endings else Ending.REFUSED
     said = re.search(r"generation (\d+)", report)
     reason = "" if ending is Ending.DONE else " ".join(report.split())[:120]
-    return Answer(ending, reason, by_ref, int(said[1]) if said and ending is Ending.DONE else 0)
+    return Answer(ending, reason, by_ref, int(said[1]) if said and ending is Ending.DONE else 0, report)
 
 
 def _edits(rounds: Sequence[Round], ref: str) -> list[Round]:

@@ -35,7 +35,9 @@ def open_disk(process: Process, disk: SimDisk, auditor: Auditor) -> Disk:
     """Open a node's disk for one life of its process."""
     stores = open_memory_stores(disk.memory, step=process.step)
     return Disk(
-        store=_Store(process, disk, stores, auditor), reader=_Reader(process, stores), packs=_Packs(process, stores)
+        store=_Store(process, disk, stores, auditor),
+        reader=_Reader(process, disk, stores),
+        packs=_Packs(process, stores),
     )
 
 
@@ -159,8 +161,9 @@ class _Store:
 class _Reader:
     """`ReplicaReader` behind the gate."""
 
-    def __init__(self, process: Process, stores: Stores) -> None:
+    def __init__(self, process: Process, disk: SimDisk, stores: Stores) -> None:
         self._process = process
+        self._pace = disk.pace
         self._inner = stores.reader
 
     async def snapshot(self, key: ReplicaKey) -> RefsSnapshot:
@@ -178,7 +181,7 @@ class _Reader:
     async def find_request(
         self, key: ReplicaKey, request_key: str, actor: str, after: Generation = BEGINNING
     ) -> Round | None:
-        await self._process.gate()
+        await self._pace.search(self._process)
         return await self._inner.find_request(key, request_key, actor, after)
 
     async def digest_on_disk(self, key: ReplicaKey) -> RefsDigest:

@@ -22,6 +22,7 @@ class FaultInjector:
         self._world.network.weather = self._world.plan.weather
         for medium in self._world.media.values():
             medium.pace.slow = self._world.plan.weather.disk_slow
+            medium.pace.search_slow = self._world.plan.search_slow
         async with asyncio.TaskGroup() as group:
             for fault in self._world.plan.faults:
                 group.create_task(self._happen(fault))

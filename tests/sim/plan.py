@@ -87,6 +87,8 @@ UPHEAVALS_FROM: Final = 12_000_000
 UPHEAVAL_KINDS: Final = ("move", "leave", READ_REPLICAS, "rot", "scrub", "hanging_disk")
 UPHEAVAL_OPERATIONS_FROM: Final = 100
 CHURN_KINDS: Final = ("create", "fork", "fork", "rename", "delete", "delete", "churn_push", OWN_FACTOR)
+RELAYS_FROM: Final = 13_000_000
+"""Seeds from here on have clients that write again at once through another node, to several repositories, while drafts are slow."""
 
 LOSING: Final = {"lost_disk", "torn_record", "rot"}
 """Faults that take what a node has promised to keep. One node of a run meets them all: what a quorum holds is safe
@@ -185,6 +187,8 @@ class Plan:
     """Whether most pushes are megabytes that take seconds to come."""
     has_upheavals: bool = False
     """Whether the next fault comes before the last one is got over."""
+    search_slow: float = 0.0
+    """The chance that a look through a replica's history, which drafts wait for, takes up to a third of a second."""
     dead: str = ""
     """A node that dies when the faults end and must be removed before it comes back, "" for none."""
 
@@ -207,7 +211,35 @@ def make_plan(seed: int) -> Plan:
         return _with_positions(plan)
     if seed < UPLOADS_FROM:
         return _with_crowds(plan) if seed < STALLS_FROM else _with_stalls(_with_crowds(plan), plan.operations)
-    return _with_uploads(plan) if seed < UPHEAVALS_FROM else _with_upheavals(plan)
+    if seed < RELAYS_FROM:
+        return _with_uploads(plan) if seed < UPHEAVALS_FROM else _with_upheavals(plan)
+    return _with_relays(plan)
+
+
+def _with_relays(plan: Plan) -> Plan:
+    """The same faults with clients that each keep to a branch, and change the node after every write."""
+    chance = Random(f"relays {plan.seed}")
+    clients = len(CROWD_REFS)
+    relays: list[Operation] = []
+    for _ in range(chance.randint(2, 4)):
+        at_ms, node = chance.randint(0, FAULTS_MS - 500), chance.randrange(len(plan.nodes))
+        repositories = chance.choice((1, len(plan.repositories)))
+        for client in chance.sample(range(clients), k=chance.randint(3, 6)):
+            relays += [
+                Operation(
+                    number=CROWD_FROM + len(relays) + step,
+                    at_ms=at_ms,
+                    client=client,
+                    kind=chance.choices(("push", "push_delete", "update", "force", CONFIGURE), (10, 2, 3, 4, 1))[0],
+                    repository=client % repositories,
+                    ref=client,
+                    node=(node + chance.randrange(2) * bool(step)) % len(plan.nodes),
+                    choice=3 * chance.randrange(1 << 14) + (chance.random() < 0.2),  # mostly without a read before
+                    is_repeated=chance.random() < 0.4,
+                )
+                for step in range(chance.randint(2, 6))
+            ]
+    return replace(plan, clients=clients, operations=tuple(relays), search_slow=chance.choice((0.0, 0.2, 0.5)))
 
 
 def _with_upheavals(plan: Plan) -> Plan:

@@ -445,6 +445,12 @@ def _forget_the_first_leader(engine: NodeEngine, *, is_small: bool) -> None:
     engine.transport._prepare = prepare  # type: ignore[method-assign]
 
 
+def _judge_late_writes(engine: NodeEngine) -> None:
+    """Answers a write by the base of the round that it joins, however old that is."""
+    right = engine.shared.write
+    engine.shared.write = lambda key, one: right(key, replace(one, is_late=False))  # type: ignore[method-assign]
+
+
 def _inherit_without_branches(engine: NodeEngine) -> None:
     """Gives a fork its parent's HEAD and nothing else."""
     store = engine.replicas.disk.store._inner
@@ -477,6 +483,7 @@ BUGS: dict[str, Plant] = {
     "drop a copy before the switch": _drop_before_the_switch,
     "leave forks behind": _leave_forks_behind,
     "inherit without the branches": _inherit_without_branches,
+    "judge a write by what was read before it came": _judge_late_writes,
     "apply half a shared round": _apply_half_a_shared_round,
     "write what was refused beside others": _write_what_was_refused,
     "mix up the request keys of a shared round": _mix_up_request_keys,

@@ -25,7 +25,7 @@ class DiskPace:
 
     def __init__(self, chance: Random) -> None:
         self.chance = chance
-        self.slow = 0.0
+        self.slow = self.search_slow = 0.0
         self.is_crawling = False
         self.is_hanging = False
 
@@ -40,6 +40,12 @@ class DiskPace:
             await asyncio.sleep(self.chance.randint(5, 700) / 1000)
         else:
             await asyncio.sleep(int(self.chance.random() * 3) / 1000)
+        await process.gate()
+
+    async def search(self, process: Process) -> None:
+        """Wait for a look through a history."""
+        if self.search_slow and self.chance.random() < self.search_slow:
+            await asyncio.sleep(self.chance.randint(5, 330) / 1000)
         await process.gate()
 
     async def beat(self, process: Process) -> str:

@@ -16,6 +16,8 @@ from meshnode.core.keys import record_key
 from meshnode.engine.write.lone_writers import IN_A_ROW
 from meshnode.engine.write.shared_rounds import FOUND_S_MAX
 from tests.sim.memory_cluster import MAIN, MemoryCluster
+from tests.sim.plan import RELAYS_FROM
+from tests.sim.pool import run_many
 from tests.sim.pushes import push
 from tests.sim.test_cluster import NAME, A, B, C, play
 from tests.sim.test_lone_writers import led_by, nodes
@@ -238,3 +240,10 @@ def test_a_write_is_not_judged_by_what_was_read_before_it_came(news: str, way: s
         assert (await cluster.read_all("n3", NAME)).get(TOPIC, "") == new
 
     play(story)
+
+
+@pytest.mark.parametrize("runs", [20, pytest.param(500, marks=pytest.mark.proof)])
+def test_writers_that_change_nodes_under_faults(runs: int) -> None:
+    failed, counts = run_many(RELAYS_FROM, runs, jobs=2)
+    assert failed == []
+    assert counts["value told without a round"] > runs / 4, counts

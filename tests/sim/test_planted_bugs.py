@@ -8,7 +8,7 @@ from typing import Final
 
 import pytest
 
-from tests.sim.plan import CALM, CROWDS_FROM, STALLS_FROM, UPLOADS_FROM, make_plan
+from tests.sim.plan import CALM, CROWDS_FROM, RELAYS_FROM, STALLS_FROM, UPLOADS_FROM, make_plan
 from tests.sim.planted import BUGS
 from tests.sim.runs import run_seed
 from tests.sim.shrink import format_failure, shrink
@@ -31,6 +31,7 @@ CAUGHT_AT: Final = {
     "switch to a node while it is listed": 35,
     "drop a copy before the switch": 2,
     "leave forks behind": 11,
+    "judge a write by what was read before it came": RELAYS_FROM + 3,
     "apply half a shared round": CROWDS_FROM + 1,
     "write what was refused beside others": CROWDS_FROM + 1,
     "mix up the request keys of a shared round": CROWDS_FROM + 1,

@@ -297,7 +297,7 @@ class World:
         for name, disk in self.disks.items():
             disk.is_full = False
             pace = self.media[name].pace
-            pace.slow, pace.is_crawling, pace.is_hanging = 0.0, False, False
+            pace.slow, pace.search_slow, pace.is_crawling, pace.is_hanging = 0.0, 0.0, False, False
             await self.set_state(name, NodeState.DRAINING if name == self.plan.drained else NodeState.AVAILABLE)
 
     async def end(self) -> None:
