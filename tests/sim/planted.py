@@ -22,8 +22,8 @@ from meshnode.engine.ground.records import RecordAt
 from meshnode.engine.ground.survey import Surveyed
 from meshnode.engine.node import NodeEngine
 from meshnode.engine.write.rounds import NameChange, RoundDriver, _Run
-from meshnode.engine.write.shared_rounds import SmallWrite
 from meshnode.engine.write.shipping import Shipment
+from meshnode.engine.write.small_writes import SmallWrite
 from meshnode.engine.write.writer import Draft
 from meshnode.git.replica.state import state_after
 from meshnode.ports import (

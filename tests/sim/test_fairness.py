@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from meshnode.config import LimitSettings
-from meshnode.engine.write import shared_rounds
+from meshnode.engine.write import shared_rounds, small_writes
 from tests.sim.memory_cluster import MemoryCluster
 from tests.sim.pushes import in_pieces, push_bytes, request
 from tests.sim.test_cluster import NAME, play
@@ -38,7 +38,7 @@ async def after_a_flood(
 
 def test_a_line_of_small_pushes_that_is_full_has_room_for_somebody_else(monkeypatch) -> None:
     monkeypatch.setattr(shared_rounds, "WAITING_MAX", 20)
-    monkeypatch.setattr(shared_rounds, "WRITES_MAX", 2)
+    monkeypatch.setattr(small_writes, "WRITES_MAX", 2)
 
     async def story(cluster: MemoryCluster) -> None:
         await begin(cluster)

@@ -25,8 +25,9 @@ from meshnode.engine.replica.write_log import Selection
 from meshnode.engine.write import links
 from meshnode.engine.write.delivery import Delivery
 from meshnode.engine.write.pack_admission import PackAdmission
-from meshnode.engine.write.shared_rounds import MEDIUM_BYTES_MAX, ROUND_BYTES_MAX, NeedsGit, SharedRounds, SmallWrite
+from meshnode.engine.write.shared_rounds import MEDIUM_BYTES_MAX, ROUND_BYTES_MAX, SharedRounds
 from meshnode.engine.write.shipping import Shipment
+from meshnode.engine.write.small_writes import NeedsGit, SmallWrite
 from meshnode.engine.write.writer import Request
 from meshnode.git.memory.packs import MemorySmallPush
 from meshnode.peer.memory import MemoryPeers

@@ -38,7 +38,8 @@ from meshnode.engine.replica.own_faults import own_faults_first
 from meshnode.engine.write.edits import FIRST_BRANCHES, chooses_head, new_tips, plan_changes
 from meshnode.engine.write.ref_policy import check_edits
 from meshnode.engine.write.rounds import NameChange
-from meshnode.engine.write.shared_rounds import SHARED_CHANGES_MAX, NeedsGit, SharedRounds, SmallWrite
+from meshnode.engine.write.shared_rounds import SHARED_CHANGES_MAX, SharedRounds
+from meshnode.engine.write.small_writes import NeedsGit, SmallWrite
 from meshnode.engine.write.stalls import unless_stalled
 from meshnode.engine.write.writer import Draft, MakeDraft, Request, Writer
 from meshnode.ports import Compare, Delete, Entry, Put, RefChange, RefsSnapshot, WriteResult

@@ -37,15 +37,9 @@ from meshnode.engine.write.edits import new_tips
 from meshnode.engine.write.links import Passage
 from meshnode.engine.write.long_arrivals import CutOff, await_quorum
 from meshnode.engine.write.ref_policy import check_input_size
-from meshnode.engine.write.shared_rounds import (
-    MEDIUM_BYTES_MAX,
-    SHARED_CHANGES_MAX,
-    SMALL_BYTES_MAX,
-    NeedsGit,
-    SharedRounds,
-    SmallWrite,
-)
+from meshnode.engine.write.shared_rounds import MEDIUM_BYTES_MAX, SHARED_CHANGES_MAX, SMALL_BYTES_MAX, SharedRounds
 from meshnode.engine.write.shipping import CHUNK_BYTES, Shipment
+from meshnode.engine.write.small_writes import NeedsGit, SmallWrite
 from meshnode.engine.write.writer import ATTEMPTS_MAX, Draft, Request, Writer
 from meshnode.ports import (
     Built,

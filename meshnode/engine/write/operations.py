@@ -31,7 +31,8 @@ from meshnode.engine.write.recipe_context import Base, Made, Recipe
 from meshnode.engine.write.recipes import RecipeBook
 from meshnode.engine.write.ref_policy import check_edits
 from meshnode.engine.write.reference_turns import ReferenceTurns
-from meshnode.engine.write.shared_rounds import NeedsGit, SharedRounds
+from meshnode.engine.write.shared_rounds import SharedRounds
+from meshnode.engine.write.small_writes import NeedsGit
 from meshnode.engine.write.stalls import STALLED_S_MAX, unless_stalled
 from meshnode.engine.write.writer import Draft, Request, Writer
 from meshnode.ports import (

@@ -14,7 +14,7 @@ from meshnode.config import LimitSettings
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.write.operations import ATTEMPTS_MAX, ApiOperations, _Moved, _Run
 from meshnode.engine.write.reference_turns import ReferenceTurns
-from meshnode.engine.write.shared_rounds import NeedsGit
+from meshnode.engine.write.small_writes import NeedsGit
 from meshnode.engine.write.stalls import LET_GO_S, LOOK_S, STALLED_S_MAX
 from meshnode.engine.write.write_turns import WriteTurns
 from meshnode.git.disk.threads import finish_once_begun
