@@ -200,6 +200,24 @@ async def hold_a_draft(cluster: MemoryCluster) -> tuple[asyncio.Future, asyncio.
     return slow, may_end
 
 
+def test_a_write_by_the_api_reads_with_the_others_where_rounds_have_just_met() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await begin(cluster)
+        await cluster.create("n1", "demo/other")
+        await push(cluster, "n1", "demo/other", [(MAIN, "", A)])
+        shared = cluster.engine("n1").shared
+        assert (await shared.find("demo/other")).base is not None
+        slow, may_end = await hold_a_draft(cluster)
+        await cluster.set_ref("n1", "demo/other", A, ref=NEW)
+        may_end.set()
+        await slow
+        assert (await shared.find("demo/other")).base is None
+        await asyncio.sleep(1)
+        assert (await shared.find("demo/other")).base is not None
+
+    play(story)
+
+
 def test_a_push_that_gets_no_second_draft_is_not_told_what_the_first_one_found() -> None:
     async def away(_: CatalogCall) -> None:
         raise CatalogUnavailable("away")

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import chain
 from typing import Final
 
-from meshnode.base.company import CompanyWait
+from meshnode.base.company import MET_MS, CompanyWait
 from meshnode.base.crowds import Crowds
 from meshnode.base.errors import Fenced, MeshError, Overloaded, RepositoryNotFound
 from meshnode.base.fairness import has_room
@@ -74,6 +75,8 @@ class SharedRounds:
         self.at_git: Final = PackAdmission(limits, is_second=True)
         """Places for small packs that git has to look at: they came in without one."""
         self._medium_bytes = 0
+        self._met_s = -math.inf
+        """When rounds of a repository last began beside those of another."""
         self._held_back: dict[ReplicaKey, list[asyncio.TimerHandle]] = {}
         """What ends the writes of a repository that waits for room on the link."""
 
@@ -83,9 +86,15 @@ class SharedRounds:
         return self._writer.membership.settings().allows(SHARED_ROUNDS)
 
     async def find(self, name: RepositoryName) -> Found:
-        """The record for a write that this node is to lead. Raises as `Records.find`."""
+        """The record for a write that this node is to lead. Raises as `Records.find`.
+
+        Where rounds of several repositories have met of late it brings no base: the read in the slot is shared then, and
+        lets those who came apart go on together.
+        """
         key = self._writer.records.last_known_key(name)
-        return await self._writer.records.find_to_write(name, is_lone=key is not None and not self._crowds.company(key))
+        is_calm = asyncio.get_running_loop().time() - self._met_s >= MET_MS / 1_000
+        is_lone = is_calm and key is not None and not self._crowds.company(key)
+        return await self._writer.records.find_to_write(name, is_lone=is_lone)
 
     @contextmanager
     def room_for(self, size_bytes: int) -> Iterator[None]:
@@ -111,6 +120,8 @@ class SharedRounds:
         """
         waiting = self._waiting.get(key)
         if waiting is None:
+            if self._waiting:
+                self._met_s = asyncio.get_running_loop().time()
             waiting = self._waiting[key] = []
             self._writer.site.supervisor.spawn("shared-rounds", self._run(key, waiting))
         if len(waiting) >= WAITING_MAX and not has_room(
