@@ -19,6 +19,7 @@ The truth is a list of reference maps for each repository, one a generation, mad
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
@@ -107,10 +108,8 @@ class Auditor:
         self._name_changes: dict[str, int] = {}
         self._soft_deleted: set[str] = set()
         """Repositories with an entry that says so."""
-        self.configs_of: dict[str, list[RepositoryConfig]] = {}
-        """By catalog key, all that ever held."""
-        self._configs: dict[str, RepositoryConfig] = {}
-        """By catalog key, what holds now."""
+        self.configs_of: dict[str, list[RepositoryConfig]] = defaultdict(lambda: [NO_CONFIG])
+        """By catalog key, all that ever held; the last one holds now."""
         self._changes: list[tuple[Collection[str], asyncio.Event]] = []
         self._lost: dict[NodeId, set[RepositoryId]] = {}
         """Replicas that went with a disk, until the record lists them or the node serves again."""
@@ -204,9 +203,9 @@ class Auditor:
                 if entry is not None and decode_soft_delete(entry.value).is_restored:
                     self.count("deleted repository brought back")
             elif key.startswith(CONFIGS):
-                self._configs[key] = NO_CONFIG if entry is None else decode_repository_config(entry.value)
-                self.configs_of.setdefault(key, [NO_CONFIG]).append(self._configs[key])
-                self._story.tell("cat", f"{key[:14]} is configured: {texts_of(self._configs[key])}")
+                config = NO_CONFIG if entry is None else decode_repository_config(entry.value)
+                self.configs_of[key].append(config)
+                self._story.tell("cat", f"{key[:14]} is configured: {texts_of(config)}")
                 self.count("repository configured")
             elif entry is not None and key == CLUSTER:
                 self._on_cluster(decode_settings(entry.value))
@@ -365,7 +364,7 @@ class Auditor:
             self.count("repository deleted" if round_.kind is WriteKind.DELETE else "repository deleted and kept")
         elif old is not None and round_.kind is WriteKind.DELETE:
             self.count("deleted repository removed")
-        config = self._configs.get(config_key(record.repository), NO_CONFIG)
+        config = self.configs_of[config_key(record.repository)][-1]
         for edit in round_.edits if round_.kind is WriteKind.UPDATE else ():
             if is_deletion_denied(config, edit) or must_fast_forward(config, edit):  # no value stands on another here
                 self.violate(f"round {round_id[:6]} changes {edit.name}, which the configuration of the moment denies")

@@ -7,7 +7,6 @@ from typing import Final
 
 from meshnode.base.ids import RefName, RepositoryId
 from meshnode.core.keys import config_key
-from meshnode.core.repository_config import NO_CONFIG
 from tests.sim.auditor import Auditor
 
 _VALUES: Final = (
@@ -24,7 +23,7 @@ class Meanwhile:
         self._auditor = auditor
         self._truth = auditor.truths[repository]
         self._generation = self._truth.record.generation
-        self._configs = auditor.configs_of.setdefault(config_key(repository), [NO_CONFIG])
+        self._configs = auditor.configs_of[config_key(repository)]
         self._config = len(self._configs) - 1
 
     def check_value(self, actor: str, ref: str, value: str | None) -> None:
