@@ -228,6 +228,34 @@ def test_changes_of_references_without_objects_share_rounds_too() -> None:
     play(story)
 
 
+@pytest.mark.parametrize(
+    ("keys", "actors", "written"),
+    [("11111", "aaaaa", 1), ("11222", "aaaaa", 2), ("11111", "aabbc", 3), ([""] * 5, "aaaaa", 5)],
+)
+def test_a_request_key_stands_for_one_of_the_writes_that_come_together(keys, actors, written: int) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await begin(cluster)
+        writes = cluster.engine("n1").writes
+
+        async def made(number: int) -> str:
+            change = RefChange(name=RefName(branch(number)), expected="", new=RefValue(A))
+            try:
+                done = await writes.update_refs(
+                    RepositoryName(NAME), [change], request_key=keys[number], actor=actors[number]
+                )
+            except InvalidRequest as error:
+                return error.message
+            return done.round_id
+
+        answers = await asyncio.gather(*map(made, range(5)))
+        assert answers.count("the request key was used for another write") == 5 - written
+        assert list((await cluster.read_all("n3", NAME)).values()).count(A) == 1 + written
+        for number in (number for number in range(5) if keys[number]):
+            assert await made(number) == answers[number]
+
+    play(story)
+
+
 def test_pushes_without_objects_share_rounds_with_those_that_bring_some() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await begin(cluster)

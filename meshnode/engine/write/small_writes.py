@@ -1,7 +1,7 @@
 """Small writes that wait for a round of one repository, and which of them go into the next (`shared_rounds.py`).
 
-A reference, or names that exclude each other, occur once a round; the second write waits for the next one and sees what the first one
-did. What cannot share a round (it chooses a default branch) has one to itself.
+A reference, names that exclude each other, and a caller's request key occur once a round; the second write waits for the next one and
+sees what the first one did. What cannot share a round (it chooses a default branch) has one to itself.
 """
 
 from __future__ import annotations
@@ -156,11 +156,13 @@ def _choose(
     """
     room = WRITES_MAX - len(before)
     size_bytes = sum(write.pack.stored_bytes for write in before)
+    requests = {write.request for write in before}
     chosen: list[SmallWrite] = []
     for write in by_turns([one for one in waiting if not one.answer.done()], lambda one: one.request.actor):
         if len(chosen) == room or (size_bytes + write.pack.stored_bytes > bytes_max and (chosen or before)):
             break
-        if names.take(write.names):
+        if not (write.request.request_key and write.request in requests) and names.take(write.names):
             chosen.append(write)
+            requests.add(write.request)
             size_bytes += write.pack.stored_bytes
     return chosen
