@@ -20,7 +20,8 @@ from meshnode.core.partition import decode_partition
 from meshnode.core.record import Record, decode_record, encode_record
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.git.disk.layout import Layout
-from meshnode.git.replica.history import History, format_line
+from meshnode.git.replica.history import History
+from meshnode.git.replica.history_lines import format_line
 from meshnode.git.replica.last_run import LastRunNotes
 from meshnode.git.replica.state import decode_state, encode_state
 from meshnode.ports import Put

@@ -1,37 +1,39 @@
-"""The rounds a replica applied, one checksummed line each, oldest first. The last line is the replica's position.
+"""The rounds a replica applied, a line each (`history_lines.py`), oldest first. The last line is the replica's position.
 
-    <first 16 hex digits of the SHA-256 of the JSON> <JSON of the round> LF
-
-An append is durable when it returns, so a line that is cut short was never promised to anyone: it is ignored and
-overwritten (no line end, or zeros where a block never reached the disk). A bad line anywhere else is damage. Generations follow each other without a gap.
+Generations follow each other without a gap.
 
 Cost: one append and one fsync a round; the file is rewritten when it holds twice what is kept.
 """
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
-import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import chain, islice
 from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import BEGINNING, Generation
-from meshnode.core.round import Round, decode_request_keys, decode_round, encode_round
+from meshnode.core.round import Round, decode_request_keys
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import read_file, sync_directory, write_durable
+from meshnode.git.disk.files import sync_directory, write_durable
+from meshnode.git.replica.history_lines import (
+    Lines,
+    base_of,
+    body_of,
+    format_line,
+    open_lines,
+    parse_line,
+    tail_of,
+)
 from meshnode.presence import is_there
 
 KEPT_BYTES_MAX: Final = 64 << 20
 """Rounds beyond this many bytes are forgotten too, the newest excepted: ten thousand edits take about 1 MB."""
 _CHECK_EVERY: Final = 64
 """Appends between looks at the file's length."""
-_TAIL_BYTES: Final = 16 << 10
-_CHECKSUM_DIGITS: Final = 16
-_BASE: Final = re.compile(rb'"base_generation":([0-9]{1,19})[,}]')
 
 
 class History:
@@ -47,7 +49,7 @@ class History:
         is_new = not is_there(self._path)
         descriptor = durable.create(self._path, os.O_RDWR)
         try:
-            end, _ = _tail(descriptor)
+            end, _ = tail_of(descriptor)
             try:
                 if end != os.fstat(descriptor).st_size:
                     durable.truncate(descriptor, self._path, end)
@@ -60,22 +62,19 @@ class History:
             os.close(descriptor)
         if is_new:
             sync_directory(self._path.parent)
-        if self.is_too_long(round_.generation):
-            self._compact()
+        if self.is_too_long(round_):
+            self._compact(round_)
 
-    def is_too_long(self, newest: Generation) -> bool:
-        """Whether the file is rewritten after this generation; after most it is not even looked at. Raises Corrupt."""
-        if newest % _CHECK_EVERY:
+    def is_too_long(self, newest: Round) -> bool:
+        """Whether the file is rewritten after this round; after most it is not even looked at. Raises Corrupt."""
+        if newest.generation % _CHECK_EVERY:
             return False
-        try:
-            with self._path.open("rb") as file:
-                size, line = os.fstat(file.fileno()).st_size, file.readline()
-        except FileNotFoundError:
+        with open_lines(self._path) as lines:
+            first = next(lines.each(), None)
+        if first is None:
             return False
-        if len(line) == size:  # the only one, which a crash may have cut short
-            return False
-        first = _parse_line(line[:-1], self._path).generation
-        return newest - first >= 2 * self._rounds_kept or size > 2 * self._bytes_kept
+        count = newest.generation - parse_line(first, self._path).generation
+        return count >= 2 * self._rounds_kept or (count > 0 and lines.end > 2 * self._bytes_kept)
 
     def end(self) -> int:
         """Where `append` would write."""
@@ -92,19 +91,19 @@ class History:
     def last(self) -> Round | None:
         """The round applied last, None for none kept. Raises Corrupt."""
         _, line = self._read_tail()
-        return None if line is None else _parse_line(line, self._path)
+        return None if line is None else parse_line(line, self._path)
 
     def after(self, generation: Generation, limit: int) -> list[Round]:
-        """Rounds with generation+1, generation+2, ...; empty where that one is forgotten. Read from the end: who follows
-        events asks after each round. Raises Corrupt.
-        """
-        lines = self._lines_beyond(generation)
-        if not lines:
-            return []
-        first = _parse_line(lines[0], self._path).generation
-        if generation + 1 < first:
-            return []
-        rounds = [_parse_line(line, self._path) for line in lines[generation + 1 - first :][:limit]]
+        """Rounds with generation+1, generation+2, ...; empty where that one is forgotten. Raises Corrupt."""
+        with open_lines(self._path) as lines:
+            found = lines.each(lines.place_after(generation))
+            if (first := next(found, None)) is None:
+                return []
+            skipped = generation - parse_line(first, self._path).base_generation
+            if skipped < 0:
+                return []
+            wanted = islice(chain([first], found), min(skipped, lines.end), min(skipped + limit, lines.end))
+            rounds = [parse_line(line, self._path) for line in wanted]
         for place, round_ in enumerate(rounds):
             if round_.generation != generation + 1 + place:
                 raise Corrupt("history has a gap", generation=round_.generation, path=str(self._path))
@@ -112,9 +111,9 @@ class History:
 
     def beyond(self, generation: Generation) -> list[Round]:
         """All rounds that are kept of those beyond a generation; the fewer they are, the less is read. Raises Corrupt."""
-        return [
-            _parse_line(line, self._path) for line in self._lines_beyond(generation) if _base_of(line) >= generation
-        ]
+        with open_lines(self._path) as lines:
+            found = lines.each(lines.place_after(generation))
+            return [parse_line(line, self._path) for line in found if base_of(line) >= generation]
 
     def at(self, generation: Generation) -> Round | None:
         """The round that made `generation`, None where it is forgotten or yet to come."""
@@ -126,16 +125,18 @@ class History:
         beyond `after`: the fewer these are, the less is read. Raises Corrupt.
         """
         wanted = json.dumps(request_key, ensure_ascii=False).encode()
-        for line in reversed(self._lines_beyond(after) if after else self._lines(wanted)):
-            if wanted in line:
-                for write in _parse_line(line, self._path).writes():
-                    if (write.request_key, write.actor) == (request_key, actor) and write.generation > after:
-                        return write
+        with open_lines(self._path) as lines:
+            data = lines.read(lines.place_after(after) if after else 0)
+        for line in _lines_with(wanted, data):
+            for write in parse_line(line, self._path).writes():
+                if (write.request_key, write.actor) == (request_key, actor) and write.generation > after:
+                    return write
         return None
 
     def request_keys(self) -> list[str]:
         """Those of all writes. Raises Corrupt."""
-        return [key for line in self._lines() for key in decode_request_keys(_body_of(line, self._path))]
+        with open_lines(self._path) as lines:
+            return [key for line in lines.each() for key in decode_request_keys(body_of(line, self._path))]
 
     def _read_tail(self) -> tuple[int, bytes | None]:
         try:
@@ -143,92 +144,24 @@ class History:
         except FileNotFoundError:
             return 0, None
         try:
-            return _tail(descriptor)
+            return tail_of(descriptor)
         finally:
             os.close(descriptor)
 
-    def _compact(self) -> None:
-        lines = self._lines()
-        kept: list[bytes] = []
-        kept_bytes = 0
-        for line in reversed(lines[-self._rounds_kept :]):
-            kept_bytes += len(line) + 1
-            if kept and kept_bytes > self._bytes_kept:
-                break
-            kept.append(line)
-        write_durable(self._path, b"".join(line + b"\n" for line in reversed(kept)))
+    def _compact(self, newest: Round) -> None:
+        with open_lines(self._path) as lines:
+            kept = lines.read(self._first_kept(lines, newest))
+        write_durable(self._path, kept)
 
-    def _lines_beyond(self, generation: Generation) -> list[bytes]:
-        """The last lines of the file, among them all that made a generation beyond this one."""
-        try:
-            with self._path.open("rb") as file:
-                start = size = os.fstat(file.fileno()).st_size
-                lines: list[bytes] = []
-                while start:
-                    start = max(0, size - max(_TAIL_BYTES, 4 * (size - start)))
-                    file.seek(start)
-                    lines = _without_torn(file.read(size - start).split(b"\n")[bool(start) : -1])
-                    if lines and _base_of(lines[0]) <= generation:
-                        break
-        except FileNotFoundError:
-            return []
-        return lines
-
-    def _lines(self, wanted: bytes = b"") -> list[bytes]:
-        """Whole lines, or none where `wanted` is in none; the checksums are checked when they are parsed."""
-        data = read_file(self._path) or b""
-        return _without_torn(data.split(b"\n")[:-1]) if wanted in data else []
+    def _first_kept(self, lines: Lines, newest: Round) -> int:
+        start = lines.place_after(Generation(newest.generation - self._rounds_kept))
+        fitting = lines.next_place(lines.end - self._bytes_kept)
+        return min(max(start, fitting), lines.place_after(newest.base_generation))
 
 
-def format_line(round_: Round, encoded: bytes = b"") -> bytes:
-    """A round as the file has it; `encoded` is its JSON, where that is at hand."""
-    body = encoded or encode_round(round_)
-    return _checksum(body) + b" " + body + b"\n"
-
-
-def _without_torn(lines: list[bytes]) -> list[bytes]:
-    while lines and b"\0" in lines[-1]:
-        lines.pop()
-    return lines
-
-
-def _parse_line(line: bytes, path: Path) -> Round:
-    return decode_round(_body_of(line, path))
-
-
-def _body_of(line: bytes, path: Path) -> bytes:
-    checksum, _, body = line.partition(b" ")
-    if checksum != _checksum(body):
-        raise Corrupt("history has a damaged line", path=str(path))
-    return body
-
-
-def _base_of(line: bytes) -> int:
-    """The generation that a line's round stands on; 0 where the line does not say."""
-    found = _BASE.search(line)
-    return 0 if found is None else int(found[1])
-
-
-def _checksum(body: bytes) -> bytes:
-    return hashlib.sha256(body).hexdigest()[:_CHECKSUM_DIGITS].encode()
-
-
-def _tail(descriptor: int) -> tuple[int, bytes | None]:
-    """The last whole line, and the offset behind it. Cut short by a crash: no line end, or zeros never written."""
-    start = os.fstat(descriptor).st_size
-    data = b""
-    while True:
-        whole = data.rfind(b"\n") + 1
-        begin = data.rfind(b"\n", 0, whole - 1) + 1 if whole else 0
-        if whole and (begin or not start):
-            line = data[begin : whole - 1]
-            if b"\0" not in line:
-                return start + whole, line
-            data = data[:begin]
-            if begin:
-                continue
-        if not start:
-            return 0, None
-        length = min(max(_TAIL_BYTES, len(data)), start)
-        start -= length
-        data = os.pread(descriptor, length, start) + data
+def _lines_with(wanted: bytes, data: bytes) -> Iterator[bytes]:
+    """Those lines of `data` that have these bytes, the last one first."""
+    start = len(data)
+    while (found := data.rfind(wanted, 0, start)) >= 0:
+        start = data.rfind(b"\n", 0, found) + 1
+        yield data[start : data.index(b"\n", found)]

@@ -23,7 +23,7 @@ from meshnode.git.disk.layout import DIRECTORIES, skeleton_files
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.disk.redo_files import STATE
 from meshnode.git.disk.threads import Batches
-from meshnode.git.replica.history import format_line
+from meshnode.git.replica.history_lines import format_line
 from meshnode.git.replica.joined_packs import PACKS
 from meshnode.git.replica.journal import HASH_BYTES, JournalRecord, format_record, parse_record
 from meshnode.git.replica.known_targets import AreCommits, Opening, Refs, find_tags, no_pack
@@ -109,7 +109,7 @@ class SmallSteps:
     def _publish(self, round_: Round, base: Refs, known: AreCommits) -> Generator[None, None, Sequence[RefEdit] | None]:
         key, kept = round_.key, f"{_JOURNAL}/{round_.round_id}"
         record = self._redo.read(key, f"{kept}.json")
-        if record is None or self._replicas.history(key).is_too_long(round_.generation):
+        if record is None or self._replicas.history(key).is_too_long(round_):
             return None
         pack_id, encoded = parse_record(record, round_.round_id)
         objects = self._plan_objects(round_, kept, pack_id) if pack_id else []
