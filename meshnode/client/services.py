@@ -1315,13 +1315,15 @@ class OperationService:
     Each is one round like a push and changes one reference. Every request names what it changes in full
     ('refs/heads/main'), may say what it expects to find there (`expected_oid`), and may carry a `request_key` of at
     most 128 bytes: a repetition with the same key, also through another node, is answered with what the first one did
-    and takes effect once. With `expected_oid`, a reference that is elsewhere is ABORTED with fields `ref`, `expected`
-    and `actual`. Without it the operation is built on whatever is there, and again where others write meanwhile: at
-    most 8 times, then ABORTED. Objects are checked as those of a push are (`push.is_fsck_objects`). Errors common to
-    all: NOT_FOUND (repository, revision, path), INVALID_ARGUMENT (malformed, or it does not fit what is there),
-    ABORTED (see above), RESOURCE_EXHAUSTED (a limit of `[operations]`, too many operations at once, disk full),
-    FAILED_PRECONDITION (too few consistent replicas), UNAVAILABLE (quorum lost: nothing was written),
-    DEADLINE_EXCEEDED with field `round` (unknown: repeat with the same key, or ask GetRoundOutcome).
+    and takes effect once. Keys are remembered for the repository's last 1,000 rounds, and for two minutes or some
+    80,000 writes where that is more (`replication.history_*`). With `expected_oid`, a reference that is elsewhere is
+    ABORTED with fields `ref`, `expected` and `actual`. Without it the operation is built on whatever is there, and
+    again where others write meanwhile: at most 8 times, then ABORTED. Objects are checked as those of a push are
+    (`push.is_fsck_objects`). Errors common to all: NOT_FOUND (repository, revision, path), INVALID_ARGUMENT
+    (malformed, or it does not fit what is there), ABORTED (see above), RESOURCE_EXHAUSTED (a limit of `[operations]`,
+    too many operations at once, disk full), FAILED_PRECONDITION (too few consistent replicas), UNAVAILABLE (quorum
+    lost: nothing was written), DEADLINE_EXCEEDED with field `round` (unknown: repeat with the same key, or ask
+    GetRoundOutcome).
     """
 
     def __init__(self, caller: Caller) -> None:

@@ -35,6 +35,7 @@ CLUSTER_WIDE: Final[frozenset[str]] = frozenset(
         "replication.repair_slots",
         "replication.repair_sweep_ms",
         "replication.history_rounds",
+        "replication.history_ms",
         "replication.round_trip_interval_ms",
         "replication.round_trip_warn_ms",
     }

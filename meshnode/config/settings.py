@@ -207,7 +207,9 @@ class ReplicationSettings:
     repair_sweep_ms: int = 2_000
     """How often a node looks for repositories to repair, besides being told."""
     history_rounds: int = 1_000
-    """Applied rounds each replica keeps for peers to catch up from."""
+    """Applied rounds each replica keeps: for peers to catch up from, for events, and to recognise a request key."""
+    history_ms: int = 120_000
+    """Where those are made in less time, it keeps the rounds of this long, up to 16 MiB of them (some 80,000 writes that share rounds)."""
     round_trip_interval_ms: int = 5_000
     """Time from one measurement of the round trip to each peer to the next."""
     round_trip_warn_ms: int = 5

@@ -103,7 +103,7 @@ class Round:
     has_pack: bool = False
     """Whether objects travel with the round (the quarantine of a voter then holds exactly one pack)."""
     created_at_ms: int = 0
-    """Wall clock at the coordinator, for people; nothing is decided by it."""
+    """Wall clock at the coordinator, for people, and for how long a history keeps the round."""
     is_head_chosen: bool = False
     """Whether somebody chose the default branch with this write. Only where the cluster's level allows `CHOSEN_HEAD`."""
     shares: tuple[Share, ...] = ()
@@ -132,6 +132,10 @@ class Round:
             )
             start += share.edits
         return tuple(found)
+
+    def is_within(self, time_ms: int, later: Round) -> bool:
+        """Whether it was made less than so long before another round."""
+        return max(0, later.created_at_ms - self.created_at_ms) < time_ms
 
     @property
     def extra_ms(self) -> int:

@@ -264,6 +264,7 @@ class NodeEngine:
                 entropy=world.entropy,
                 meter=world.meter,
                 pace=self._pace,
+                settings=replication,
             ),
             activity=self.activity,
             age=self.age,

@@ -176,7 +176,7 @@ class ReplicaStore(Protocol):
         The pack of `quarantine` is moved in first. The directory is created where it is missing; `state.prepared`
         is ignored: journal records at or below the new base are dropped, later ones stay. `history` holds the
         rounds that led to `state.generation`, without a gap and the last one making it; they are kept as applied
-        ones, for peers and for recognising repetitions. Without any, the replica's history begins anew.
+        ones, for peers and for recognising repetitions. Of the replica's own history, what leads to the first of them stays.
         """
         ...
 

@@ -96,7 +96,9 @@ class MemoryTestDisk:
     disk: MemoryDisk = field(default_factory=MemoryDisk)
 
     def open(self, *, step: Step = no_step, push: PushSettings | None = None) -> Stores:
-        return open_memory_stores(self.disk, push=push, replication=ReplicationSettings(history_rounds=4), step=step)
+        return open_memory_stores(
+            self.disk, push=push, replication=ReplicationSettings(history_rounds=4, history_ms=0), step=step
+        )
 
     def pack(self, wants: Sequence[ObjectId], haves: Sequence[ObjectId] = ()) -> bytes:
         line = [self.objects.first, self.objects.second, self.objects.third]
@@ -136,7 +138,7 @@ class GitTestDisk:
         """Reads replicas for the stores, as in a node; the test closes it."""
 
     def open(self, *, step: Step = no_step, push: PushSettings | None = None) -> Stores:
-        replication = ReplicationSettings(history_rounds=4)
+        replication = ReplicationSettings(history_rounds=4, history_ms=0)
         return open_stores(self.data, self.commands, push, replication, objects=self.reader, step=step)
 
     def pack(self, wants: Sequence[ObjectId], haves: Sequence[ObjectId] = ()) -> bytes:

@@ -444,6 +444,26 @@ async def test_replace_makes_a_replica_where_there_was_none(disk: Disk) -> None:
     assert await stores.reader.fsck(KEY) == []
 
 
+@pytest.mark.parametrize(("first", "is_own_line", "kept"), [(2, True, 0), (1, True, 0), (3, True, 3), (2, False, 2)])
+async def test_replace_keeps_the_own_rounds_that_lead_to_those_it_brings(
+    disk: Disk, first: int, is_own_line: bool, kept: int
+) -> None:
+    stores, writes = disk.open(), Writes()
+    rounds = [writes.publish(writes.create()), *(writes.publish(writes.update({})) for _ in range(3))]
+    for round_ in rounds[:2]:
+        await stores.store.prepare(round_)
+        here = await stores.store.apply(round_)
+    if not is_own_line:
+        rounds[first] = replace(rounds[first], base_round_id=RoundId("9" * 32))
+
+    state = replace(here, generation=Generation(4), round_id=rounds[-1].round_id)
+    await stores.store.replace(state, writes.refs, None, history=rounds[first:])
+
+    for reader in (stores.reader, disk.open().reader):
+        for after in range(4):
+            assert await reader.history(KEY, Generation(after)) == (rounds[after:] if after >= kept else [])
+
+
 async def test_replace_overwrites_what_was_there_and_keeps_later_rounds(disk: Disk) -> None:
     stores = disk.open()
     writes = await created(stores)

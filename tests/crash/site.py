@@ -58,7 +58,7 @@ class Site:
         self.tell = tell or ledger.note
         self.commands = GitCommands()
         self.stores = open_stores(
-            data, self.commands, None, ReplicationSettings(history_rounds=HISTORY_ROUNDS), step=step
+            data, self.commands, None, ReplicationSettings(history_rounds=HISTORY_ROUNDS, history_ms=0), step=step
         )
         self.stores.replicas.redo.is_allowed = lambda: is_logged
 

@@ -15,18 +15,21 @@ import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager, nullcontext
 from dataclasses import field, replace
+from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, NodeId, ObjectId, RefName, RefValue, RoundId, parse_repository_id
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.config import ReplicationSettings
 from meshnode.core.participant import Position
 from meshnode.core.record import Record
 from meshnode.core.refs import EMPTY_DIGEST, digest_of, refs_after
-from meshnode.core.repair import is_connected_history, oids_among, wants_next_page
+from meshnode.core.repair import HISTORY_PAGE, is_connected_history, oids_among, wants_next_page
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.meter import Meter
+from meshnode.engine.replica.history_pages import read_recent
 from meshnode.engine.replica.pace import FillPace
 from meshnode.engine.replica.replay import replay
 from meshnode.engine.replica.replicas import Replicas, position_of
@@ -34,8 +37,6 @@ from meshnode.ports import Entropy, MissedRounds, PackIngest, Peers, RefsSnapsho
 
 log = logging.getLogger("meshnode.engine")
 
-HISTORY_TAKEN: Final = 200
-"""Rounds taken over from a peer: those a client may repeat, or a peer may ask for, in the next minutes."""
 HAVES_MAX: Final = 100_000
 """Tips told to the peer; beyond that a few more objects travel than needed."""
 
@@ -47,10 +48,8 @@ class _Goal:
     state: ReplicaState
     refs: Mapping[RefName, RefValue]
     news: Collection[RefValue]
-    missed: Sequence[Round] = ()
-    """The rounds between this replica and the goal, where they are known."""
-    told: Sequence[Round] = ()
-    """The rounds that the peer has told of by itself."""
+    rounds: Sequence[Round]
+    """All rounds between this replica and the goal, where they are known."""
 
 
 class NotWholeError(Exception):
@@ -70,6 +69,7 @@ class Synchroniser:
     entropy: Entropy
     meter: Meter
     pace: FillPace
+    settings: ReplicationSettings
     _empty_forks: set[ReplicaKey] = field(default_factory=set, init=False)
     """Forks that were made here to be filled, and have no object of their own yet."""
 
@@ -200,7 +200,7 @@ class Synchroniser:
         )
         here = await self.replicas.disk.store.load(key)
         local = None if here is None or not here.generation else await self._local_snapshot(key)
-        goal = _Goal(replace(state, prepared=()), snapshot.refs, set(snapshot.refs.values()), told=told.history)
+        goal = _Goal(replace(state, prepared=()), snapshot.refs, set(snapshot.refs.values()), told.history)
         await self._transfer(key, source, goal, local)
 
     async def _local_snapshot(self, key: ReplicaKey) -> RefsSnapshot | None:
@@ -312,24 +312,20 @@ class Synchroniser:
         return missing
 
     async def _recent_history(self, key: ReplicaKey, source: NodeId, goal: _Goal) -> Sequence[Round]:
-        """Rounds that led to the goal, as far back as the peer tells: to recognise repetitions, and for other peers."""
-        at = goal.state.generation
-        after = Generation(max(0, at - HISTORY_TAKEN))
-        if goal.missed and (known := await self._own_history(key, after, goal.missed[0])):
-            return [*known, *goal.missed]
-        rounds = goal.told or await self.peers.history(source, key, after)
-        rounds = [one for one in rounds if one.generation <= at]
-        if rounds and rounds[-1].round_id == goal.state.round_id:
-            return rounds
-        return goal.missed
+        """Rounds that led to the goal and that this replica lacks: to recognise repetitions, and for other peers."""
+        known = goal.rounds if goal.rounds and goal.rounds[-1].round_id == goal.state.round_id else ()
+        if known and await self._remembers_before(key, known[0]):
+            return known
+        rounds_after = partial(self.peers.history, source, key)
+        return max(known, await read_recent(position_of(goal.state), rounds_after, self.settings.history_ms), key=len)
 
-    async def _own_history(self, key: ReplicaKey, after: Generation, next_: Round) -> Sequence[Round]:
-        """This replica's rounds from a generation up to the base of `next_`; none where it has not got all of them."""
+    async def _remembers_before(self, key: ReplicaKey, next_: Round) -> bool:
+        """Whether this replica knows a page of the rounds before one, or all that there were."""
+        after = Generation(max(0, next_.base_generation - HISTORY_PAGE))
         try:
-            known = await self.replicas.disk.reader.history(key, after, HISTORY_TAKEN)
+            return not next_.base_generation or bool(await self.replicas.disk.reader.history(key, after, 1))
         except MeshError:
-            return ()
-        return known if known and known[-1].round_id == next_.base_round_id else ()
+            return False
 
     async def _fetch(
         self, key: ReplicaKey, source: NodeId, wanted: ReplicaState, wants: list[ObjectId], haves: list[ObjectId]

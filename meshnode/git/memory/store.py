@@ -70,9 +70,8 @@ def open_memory_stores(
     """Open stores over what `disk` holds, as a starting node does: no quarantine survives."""
     quarantines = MemoryQuarantines()
     snapshots = SnapshotCache()
-    history_rounds = (replication or ReplicationSettings()).history_rounds
     return Stores(
-        store=MemoryReplicaStore(disk, quarantines, snapshots, history_rounds, step),
+        store=MemoryReplicaStore(disk, quarantines, snapshots, replication or ReplicationSettings(), step),
         reader=MemoryReplicaReader(disk, snapshots),
         packs=MemoryPackStore(disk, quarantines, (push or PushSettings()).pack_bytes_max),
         upkeep=MemoryUpkeep(),
@@ -109,13 +108,13 @@ class MemoryReplicaStore:
         disk: MemoryDisk,
         quarantines: MemoryQuarantines,
         snapshots: SnapshotCache,
-        history_rounds: int,
+        replication: ReplicationSettings,
         step: Step,
     ) -> None:
         self._disk = disk
         self._quarantines = quarantines
         self._snapshots = snapshots
-        self._history_rounds = history_rounds
+        self._replication = replication
         self._step = step
 
     async def last_run(self) -> LastRun:
@@ -264,7 +263,8 @@ class MemoryReplicaStore:
         self._step(REPLACE_REFS)
         kept = tuple(one for one in replica.state.prepared if one.base_generation >= state.generation)
         replica.state = replace(state, prepared=kept)
-        replica.history = list(history)
+        own = [] if old is None or not history else _up_to(old.history, history[0].base_round_id)
+        replica.history = self._kept_of([*own, *history])
         replica.packs = {one.round_id: replica.packs[one.round_id] for one in kept if one.round_id in replica.packs}
         self._step(REPLACE_STATE)
         if quarantine is not None:
@@ -365,8 +365,14 @@ class MemoryReplicaStore:
             raise Corrupt("journal holds no complete pack for the round", round=round_id)
 
     def _record(self, replica: MemoryReplica, round_: Round) -> None:
-        replica.history = [*replica.history, round_][-self._history_rounds :]
+        replica.history = self._kept_of([*replica.history, round_])
         replica.state = replace(state_after(replica.state, round_), prepared=replica.state.prepared)
+
+    def _kept_of(self, rounds: list[Round]) -> list[Round]:
+        settings = self._replication
+        while len(rounds) > settings.history_rounds and not rounds[0].is_within(settings.history_ms, rounds[-1]):
+            del rounds[0]
+        return rounds
 
     def _forget_round(self, replica: MemoryReplica, round_id: RoundId) -> None:
         replica.packs.pop(round_id, None)
@@ -428,3 +434,8 @@ def _edit(refs: dict[RefName, RefValue], edits: Sequence[RefEdit]) -> None:
             refs.pop(edit.name, None)
         else:
             refs[edit.name] = edit.new
+
+
+def _up_to(history: Sequence[Round], last: RoundId | None) -> Sequence[Round]:
+    ids = [one.round_id for one in history]
+    return history[: ids.index(last) + 1] if last in ids else ()

@@ -114,7 +114,7 @@ def _take_objects(replicas: ReplicaFiles, key: ReplicaKey, quarantine: RoundId |
 
 def _end(replicas: ReplicaFiles, state: ReplicaState, dropped: tuple[Round, ...], history: tuple[Round, ...]) -> None:
     mesh = replicas.layout.mesh(state.key)
-    replicas.history(state.key).rewrite(history)
+    replicas.history(state.key).end_with(history)
     write_durable(mesh / "state.json", encode_state(state))
     for one in dropped:
         drop_record(mesh / "journal", one.round_id)

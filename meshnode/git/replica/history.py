@@ -1,6 +1,7 @@
 """The rounds a replica applied, a line each (`history_lines.py`), oldest first. The last line is the replica's position.
 
-Generations follow each other without a gap.
+Generations follow each other without a gap. Kept are the last so many rounds and, where a flood makes those in seconds, all of the last
+so long: a caller whose answer was lost asks again after a time, not after a number of writes.
 
 Cost: one append and one fsync a round; the file is rewritten when it holds twice what is kept.
 """
@@ -9,7 +10,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import chain, islice
 from pathlib import Path
 from typing import Final
@@ -24,6 +25,7 @@ from meshnode.git.replica.history_lines import (
     base_of,
     body_of,
     format_line,
+    is_sound,
     open_lines,
     parse_line,
     tail_of,
@@ -32,6 +34,8 @@ from meshnode.presence import is_there
 
 KEPT_BYTES_MAX: Final = 64 << 20
 """Rounds beyond this many bytes are forgotten too, the newest excepted: ten thousand edits take about 1 MB."""
+RECENT_BYTES_MAX: Final = 16 << 20
+"""No round is kept for its age alone beyond this many bytes: some 80,000 writes of shared rounds, or 25,000 rounds of one write."""
 _CHECK_EVERY: Final = 64
 """Appends between looks at the file's length."""
 
@@ -39,10 +43,11 @@ _CHECK_EVERY: Final = 64
 class History:
     """One replica's history file. Not safe for two writers at once: the caller holds the replica's lock."""
 
-    def __init__(self, path: Path, rounds_kept: int, bytes_kept: int = KEPT_BYTES_MAX) -> None:
+    def __init__(self, path: Path, rounds_kept: int, bytes_kept: int = KEPT_BYTES_MAX, kept_ms: int = 0) -> None:
         self._path = path
         self._rounds_kept = rounds_kept
         self._bytes_kept = bytes_kept
+        self._kept_ms = kept_ms
 
     def append(self, round_: Round, encoded: bytes = b"") -> None:
         """Add an applied round, durably; `encoded` is its JSON, where that is at hand."""
@@ -67,14 +72,17 @@ class History:
 
     def is_too_long(self, newest: Round) -> bool:
         """Whether the file is rewritten after this round; after most it is not even looked at. Raises Corrupt."""
-        if newest.generation % _CHECK_EVERY:
-            return False
+        return not newest.generation % _CHECK_EVERY and self._has_twice(newest)
+
+    def _has_twice(self, newest: Round) -> bool:
         with open_lines(self._path) as lines:
             first = next(lines.each(), None)
         if first is None:
             return False
-        count = newest.generation - parse_line(first, self._path).generation
-        return count >= 2 * self._rounds_kept or (count > 0 and lines.end > 2 * self._bytes_kept)
+        oldest = parse_line(first, self._path)
+        count = newest.generation - oldest.generation
+        is_recent = oldest.is_within(2 * self._kept_ms, newest) and lines.end <= 2 * RECENT_BYTES_MAX
+        return (count >= 2 * self._rounds_kept and not is_recent) or (count > 0 and lines.end > 2 * self._bytes_kept)
 
     def end(self) -> int:
         """Where `append` would write."""
@@ -87,6 +95,29 @@ class History:
         elif is_there(self._path):
             durable.unlink(self._path)
             sync_directory(self._path.parent)
+
+    def end_with(self, rounds: Sequence[Round]) -> None:
+        """Hold these rounds, durably, and those that are here and lead to them."""
+        own = self._leading_to(rounds[0]) if rounds else b""
+        if not own:
+            self.rewrite(rounds)
+            return
+        write_durable(self._path, b"".join([own, *map(format_line, rounds)]))
+        if self._has_twice(rounds[-1]):
+            self._compact(rounds[-1])
+
+    def _leading_to(self, next_: Round) -> bytes:
+        """The lines up to the base of a round, from behind the last damaged one; none where that base is not among them."""
+        start = end = 0
+        with open_lines(self._path) as lines:
+            for line in lines.each():
+                end += len(line) + 1
+                if not is_sound(line):
+                    start = end
+                elif base_of(line) + 1 >= next_.base_generation:
+                    is_base = parse_line(line, self._path).round_id == next_.base_round_id
+                    return lines.read(start, end) if is_base else b""
+        return b""
 
     def last(self) -> Round | None:
         """The round applied last, None for none kept. Raises Corrupt."""
@@ -126,11 +157,10 @@ class History:
         """
         wanted = json.dumps(request_key, ensure_ascii=False).encode()
         with open_lines(self._path) as lines:
-            data = lines.read(lines.place_after(after) if after else 0)
-        for line in _lines_with(wanted, data):
-            for write in parse_line(line, self._path).writes():
-                if (write.request_key, write.actor) == (request_key, actor) and write.generation > after:
-                    return write
+            for line in lines.having(wanted, lines.place_after(after) if after else 0):
+                for write in parse_line(line, self._path).writes():
+                    if (write.request_key, write.actor) == (request_key, actor) and write.generation > after:
+                        return write
         return None
 
     def request_keys(self) -> list[str]:
@@ -154,14 +184,10 @@ class History:
         write_durable(self._path, kept)
 
     def _first_kept(self, lines: Lines, newest: Round) -> int:
-        start = lines.place_after(Generation(newest.generation - self._rounds_kept))
+        def is_old(line: bytes) -> bool:
+            return is_sound(line) and not parse_line(line, self._path).is_within(self._kept_ms, newest)
+
+        by_count = lines.place_after(Generation(newest.generation - self._rounds_kept))
+        by_age = lines.next_place(max(lines.last_place(is_old) + 1, lines.end - RECENT_BYTES_MAX))
         fitting = lines.next_place(lines.end - self._bytes_kept)
-        return min(max(start, fitting), lines.place_after(newest.base_generation))
-
-
-def _lines_with(wanted: bytes, data: bytes) -> Iterator[bytes]:
-    """Those lines of `data` that have these bytes, the last one first."""
-    start = len(data)
-    while (found := data.rfind(wanted, 0, start)) >= 0:
-        start = data.rfind(b"\n", 0, found) + 1
-        yield data[start : data.index(b"\n", found)]
+        return min(max(min(by_count, by_age), fitting), lines.place_after(newest.base_generation))

@@ -23,6 +23,8 @@ from meshnode.core.round import Round, decode_round, encode_round
 
 _TAIL_BYTES: Final = 16 << 10
 _BUFFER_BYTES: Final = 64 << 10
+_SEARCHED_BYTES: Final = 1 << 20
+"""At once: the search holds the interpreter, and what is looked for mostly stands near the end."""
 _CHECKSUM_DIGITS: Final = 16
 _BASE: Final = re.compile(rb'"base_generation":([0-9]{1,19})[,}]')
 
@@ -45,6 +47,18 @@ class Lines:
         while start < self.end and (line := self._file.readline()):
             start += len(line)
             yield line[:-1]
+
+    def having(self, wanted: bytes, start: int) -> Iterator[bytes]:
+        """Those lines from a place on that have these bytes, the last one first."""
+        end, size = self.end, _SEARCHED_BYTES
+        while end > start:
+            place = self.next_place(max(start, end - size), end)
+            data = self.read(place, end)
+            at = len(data)
+            while (found := data.rfind(wanted, 0, at)) >= 0:
+                at = data.rfind(b"\n", 0, found) + 1
+                yield data[at : data.index(b"\n", found)]
+            end, size = place, _SEARCHED_BYTES if data else 2 * size
 
     def next_place(self, offset: int, limit: int | None = None) -> int:
         """The first place from an offset on, or `limit`."""

@@ -170,7 +170,8 @@ class ReplicaFiles:
 
     def history(self, key: ReplicaKey) -> History:
         """The replica's history file."""
-        return History(self.layout.history(key), self._replication.history_rounds)
+        settings = self._replication
+        return History(self.layout.history(key), settings.history_rounds, kept_ms=settings.history_ms)
 
     async def load(self, key: ReplicaKey, *, may_join: bool = True) -> ReplicaState | None:
         """The replica's state, for a caller that may go on to its objects and references.

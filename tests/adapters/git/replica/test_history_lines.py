@@ -8,14 +8,16 @@ from random import Random
 
 import pytest
 
+from meshnode.git.replica import history_lines
 from meshnode.git.replica.history import History
 from meshnode.git.replica.history_lines import Lines, format_line
 from tests.adapters.git.replica.test_store_journal import rounds
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_rounds_of_any_lengths_are_found(tmp_path, seed):
+def test_rounds_of_any_lengths_are_found(tmp_path, monkeypatch, seed):
     chance = Random(seed)
+    monkeypatch.setattr(history_lines, "_SEARCHED_BYTES", chance.choice([1, 600, 20_000, 1 << 20]))
     made = [
         replace(one, actor="a" * chance.choice([0, 1, 2, 900, 16_000, 70_000]))
         for one in rounds(chance.randint(6, 40))[chance.randrange(6) :]
@@ -27,6 +29,7 @@ def test_rounds_of_any_lengths_are_found(tmp_path, seed):
         assert history.beyond(after) == later
         assert history.after(after, limit) == (later[:limit] if after >= made[0].base_generation else [])
         one = chance.choice(made)
+        assert history.find_request(one.request_key, "somebody else", after) is None
         assert history.find_request(one.request_key, one.actor, after) == (one if one in later else None)
 
 

@@ -41,7 +41,7 @@ async def test_memory_and_file_tell_the_same_from_each_generation(busy: Node, mo
 
 async def test_no_round_is_told_that_the_file_has_forgotten(busy: Node, monkeypatch) -> None:
     monkeypatch.setattr(history, "_CHECK_EVERY", ALL + 4)
-    busy.replication = ReplicationSettings(history_rounds=2)
+    busy.replication = ReplicationSettings(history_rounds=2, history_ms=0)
     busy.start()
     await follow(busy, 4)
     assert [len(await busy.stores.reader.history(KEY, ALL + back)) for back in (3, 2, 1)] == [1, 2, 0]

@@ -204,7 +204,7 @@ async def test_two_turns_empty_the_log_and_write_a_vote_that_is_still_open(node:
 
 @pytest.mark.parametrize(("kept", "first"), [(1_000, 1), (8, 57)])
 async def test_only_a_round_after_which_the_history_is_rewritten_leaves_the_log(node: Node, kept, first) -> None:
-    node.replication = ReplicationSettings(history_rounds=kept)
+    node.replication = ReplicationSettings(history_rounds=kept, history_ms=0)
     node.start()
     for _ in range(64):
         await node.push()

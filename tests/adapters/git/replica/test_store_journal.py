@@ -177,6 +177,51 @@ def test_history_forgets_rounds_that_take_too_many_bytes(tmp_path: Path) -> None
     assert history.at(Generation(2)) is None
 
 
+def timed(count: int, apart_ms: int) -> list[Round]:
+    """Rounds that were made so far apart, each on the one before."""
+    return [
+        replace(one, created_at_ms=10**12 + apart_ms * place, base_round_id=RoundId(f"{place:032x}"))
+        for place, one in enumerate(rounds(count))
+    ]
+
+
+@pytest.mark.parametrize(("apart_ms", "kept"), [(1, 640), (4, 250), (10, 100), (1_000, 10), (0, 640), (-10, 640)])
+def test_history_keeps_more_rounds_where_they_are_recent(tmp_path: Path, apart_ms: int, kept: int) -> None:
+    history, made = History(tmp_path / "history", 10, kept_ms=1_000), timed(640, apart_ms)
+    history.rewrite(made[:-1])
+    history.append(made[-1])
+    assert history.beyond(Generation(0)) == made[-kept:]
+
+
+def test_recent_rounds_have_a_bound_of_their_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("meshnode.git.replica.history.RECENT_BYTES_MAX", 20_000)
+    made = timed(640, 0)
+    for rounds_kept in (10, 100):
+        history = History(path := tmp_path / "history", rounds_kept, kept_ms=1_000)
+        history.rewrite(made[:-1])
+        history.append(made[-1])
+        assert history.last() == made[-1]
+        assert 19_000 < path.stat().st_size <= 20_000 if rounds_kept == 10 else history.beyond(0) == made[-100:]
+
+
+def test_repairs_alone_keep_a_history_within_its_bounds(tmp_path: Path) -> None:
+    history, made = History(tmp_path / "history", 10), timed(200, 1)
+    for end in range(5, 201, 5):
+        history.end_with(made[end - 5 : end])
+        kept = history.beyond(Generation(0))
+        assert kept == made[end - len(kept) : end]
+        assert min(end, 10) <= len(kept) <= 20
+
+
+@pytest.mark.parametrize("damaged", [1, 4, 6])
+def test_a_repair_leaves_no_damaged_line(tmp_path: Path, damaged: int) -> None:
+    history, made = History(path := tmp_path / "history", 100), timed(9, 1)
+    history.rewrite(made[:6])
+    path.write_bytes(path.read_bytes().replace(b"key %d" % damaged, b"key 0"))
+    history.end_with(made[6:])
+    assert history.beyond(Generation(0)) == made[damaged:]
+
+
 def test_journal_records_are_read_back_with_their_packs(tmp_path: Path) -> None:
     one, two = rounds(2)
     write_record(tmp_path, JournalRecord(one, "a" * 40))

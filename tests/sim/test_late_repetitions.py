@@ -1,0 +1,108 @@
+"""A write that is asked for again a minute later takes effect once, however many came between, and whatever its node went through."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from meshnode.base.errors import PeerUnavailable
+from meshnode.base.ids import NodeId
+from meshnode.config import ReplicationSettings
+from meshnode.engine.replica import history_pages
+from tests.sim.memory_cluster import MemoryCluster
+from tests.sim.test_cluster import NAME, A, B, C, play
+from tests.sim.test_replay import Source
+
+KEPT = ReplicationSettings()
+PAGE = 10
+
+
+async def flood(cluster: MemoryCluster, rounds: int) -> None:
+    for number in range(rounds):
+        await cluster.set_ref("n1", NAME, (B, C)[number % 2])
+
+
+async def history_at(cluster: MemoryCluster, node: str):
+    return cluster.nodes[NodeId(node)].disk.replicas[(await cluster.wait_until_consistent(NAME)).key].history
+
+
+async def fill_anew(cluster: MemoryCluster, node: str):
+    await cluster.crash(node)
+    cluster.nodes[NodeId(node)].disk.replicas.clear()
+    await cluster.restart(node)
+    return await history_at(cluster, node)
+
+
+def test_in_a_flood_every_node_remembers_it_and_forgets_it_in_time():
+    async def story(cluster):
+        await cluster.create("n1", NAME)
+        first = await cluster.set_ref("n1", NAME, A, key="once")
+        await flood(cluster, KEPT.history_rounds)
+        await cluster.crash("n2")
+        await flood(cluster, 250)
+        await cluster.restart("n2")  # catches up
+        await history_at(cluster, "n2")
+        await fill_anew(cluster, "n3")
+        for node in ("n1", "n2", "n3"):
+            again = await cluster.set_ref(node, NAME, A, key="once")
+            assert (again.is_repetition, again.round_id) == (True, first.round_id)
+        assert await cluster.read("n1", NAME) == C
+        await asyncio.sleep(KEPT.history_ms / 1_000)
+        await flood(cluster, 1)
+        assert len(await history_at(cluster, "n2")) == KEPT.history_rounds
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("pause_s", "known", "limits", "taken"),
+    [
+        (0, 61, {}, 61),
+        (0, 47, {}, 47),
+        (0, 3, {}, 3),
+        (0, 0, {}, 0),
+        (KEPT.history_ms / 1_000, 61, {}, 3 * PAGE),
+        (0, 61, {"ROUNDS_MAX": 2 * PAGE}, 2 * PAGE),
+        (0, 61, {"EDITS_MAX": PAGE}, PAGE),
+    ],
+)
+def test_a_replica_that_is_filled_takes_what_is_recent_as_far_as_its_source_knows(
+    monkeypatch, pause_s, known, limits, taken
+):
+    for name, value in {"HISTORY_PAGE": PAGE, **limits}.items():
+        monkeypatch.setattr(history_pages, name, value)
+
+    async def story(cluster):
+        await cluster.create("n1", NAME)
+        await flood(cluster, 36)
+        await asyncio.sleep(pause_s)
+        await flood(cluster, 24)
+        whole = list(await history_at(cluster, "n1"))
+        for node in ("n1", "n2"):
+            del (await history_at(cluster, node))[: len(whole) - known]
+        assert await fill_anew(cluster, "n3") == whole[len(whole) - taken :]
+
+    play(story)
+
+
+def test_a_source_that_goes_away_between_two_pages_leaves_no_shorter_memory(monkeypatch):
+    monkeypatch.setattr(history_pages, "HISTORY_PAGE", PAGE)
+
+    async def story(cluster):
+        await cluster.create("n1", NAME)
+        await flood(cluster, 60)
+        errors = [PeerUnavailable("gone")]
+
+        class Leaving(Source):
+            async def history(self, key, after):
+                if errors and after < 3 * PAGE:
+                    raise errors.pop()
+                return await self._inner.history(key, after)
+
+        for node in ("n1", "n2"):
+            cluster.replications[node] = Leaving(cluster.replications[node], [], lambda missed: missed)
+        assert await fill_anew(cluster, "n3") == await history_at(cluster, "n1")
+        assert not errors
+
+    play(story)
