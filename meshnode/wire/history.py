@@ -21,7 +21,7 @@ from meshnode.wire.rounds import RoundAssembler, round_messages
 BATCH_BYTES: Final = 64 << 10
 """A message ends with the round that makes it longer; reading one takes a few milliseconds."""
 ROUNDS_MAX: Final = 10_000
-"""Rounds of one answer; replicas keep about a thousand."""
+"""Rounds of one answer."""
 
 
 def history_messages(missed: MissedRounds, *, in_batches: bool) -> Iterator[pb.ReadHistoryResponse]:

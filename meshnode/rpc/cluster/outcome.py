@@ -10,23 +10,24 @@ Rule: "not published" is a promise and is never guessed.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import aclosing, suppress
 from enum import Enum
+from functools import partial
 from typing import Final
 
 from meshnode.base.errors import MeshError
 from meshnode.base.ids import Generation, NodeId, RepositoryId, RoundId
+from meshnode.core.participant import Position
 from meshnode.core.partition import Partition
 from meshnode.core.quorum import quorum_size
 from meshnode.core.record import Record, RepositoryState, consistent_nodes
 from meshnode.core.round import ReplicaKey, Round, carrier_of
+from meshnode.engine.replica.history_pages import pages_before
 from meshnode.ports import Membership, Peers, Reads, ReplicaDescription, Replication
 from meshnode.rpc.cluster.accounts import Account, Accounts
 
 ACCOUNT_MS: Final = 2_000
 """How long each replica may take to say what is in its journal."""
-HISTORY_DISTANCES: Final = (1_000, 300, 100, 30)
-"""How far back to begin, the farthest first: replicas keep about a thousand rounds, and some keep fewer."""
-HISTORY_READS_MAX: Final = 12
 
 
 class Verdict(Enum):
@@ -89,34 +90,18 @@ class OutcomeFinder:
         self, record: Record, partition: Partition, key: ReplicaKey, ids: frozenset[RoundId]
     ) -> Verdict | None:
         """PUBLISHED, FORGOTTEN where no history reaches back to the beginning, None where one does without it."""
+        position = Position(record.generation, record.round_id)
         for node in consistent_nodes(record, partition):
-            try:
-                rounds, is_whole = await self._history(node, record, key)
-            except MeshError:
-                continue
-            if any(round_.round_id in ids for round_ in rounds):
-                return Verdict.PUBLISHED
-            return None if is_whole else Verdict.FORGOTTEN
+            oldest: Round | None = None
+            with suppress(MeshError):
+                async with aclosing(pages_before(position, partial(self._read_history, node, key))) as pages:
+                    async for page in pages:
+                        if any(round_.round_id in ids for round_ in page):
+                            return Verdict.PUBLISHED
+                        oldest = page[0]
+                if oldest is not None:
+                    return Verdict.FORGOTTEN if oldest.base_generation else None
         return Verdict.FORGOTTEN
-
-    async def _history(self, node: NodeId, record: Record, key: ReplicaKey) -> tuple[list[Round], bool]:
-        """The oldest rounds a replica still has up to the record's, and whether they are all there ever were."""
-        rounds: list[Round] = []
-        after = record.generation
-        for distance in HISTORY_DISTANCES:
-            after = Generation(max(0, record.generation - distance))
-            rounds = await self._read_history(node, key, after)
-            if rounds:
-                break
-        is_whole = after == 0 and bool(rounds)
-        for _ in range(HISTORY_READS_MAX):
-            if not rounds or rounds[-1].generation >= record.generation:
-                return rounds, is_whole
-            more = await self._read_history(node, key, rounds[-1].generation)
-            if not more:
-                break
-            rounds += more
-        return rounds, False
 
     async def _read_history(self, node: NodeId, key: ReplicaKey, after: Generation) -> list[Round]:
         if node == self._own:

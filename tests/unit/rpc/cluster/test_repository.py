@@ -375,15 +375,12 @@ async def test_unknown_repository_cannot_be_verified() -> None:
 # ---------------------------------------------------------------- outcomes of rounds
 
 
-def _history(count: int) -> list[Round]:
-    """Rounds 1 to `count`; number 5's id is LOST."""
+def _history(count: int, *, lost: int = 5) -> list[Round]:
+    """Rounds 1 to `count`; the last one's id is that of the record, and number `lost` has LOST."""
+    ids = [None, *(LOST if number == lost else RoundId(f"{number:032x}") for number in range(1, count)), ROUND_ID]
     return [
-        replace(
-            some_round(1),
-            base_generation=Generation(number - 1),
-            round_id=LOST if number == 5 else RoundId(f"{number:032x}"),
-        )
-        for number in range(1, count + 1)
+        replace(some_round(1), base_generation=Generation(base), base_round_id=ids[base], round_id=ids[base + 1])
+        for base in range(count)
     ]
 
 
@@ -402,22 +399,31 @@ async def test_round_in_a_history_is_published() -> None:
 @pytest.mark.parametrize(
     ("known", "asked", "outcome"),
     [
-        (900, f"{850:032x}", Outcome.OUTCOME_PUBLISHED),
-        (900, "8" * 32, Outcome.OUTCOME_NOT_PUBLISHED),
-        (500, f"{850:032x}", Outcome.OUTCOME_FORGOTTEN),
+        (slice(None), f"{2_450:032x}", Outcome.OUTCOME_PUBLISHED),
+        (slice(None), f"{1:032x}", Outcome.OUTCOME_PUBLISHED),
+        (slice(None), "8" * 32, Outcome.OUTCOME_NOT_PUBLISHED),
+        (slice(2_000), f"{2_450:032x}", Outcome.OUTCOME_FORGOTTEN),
+        (slice(77, None), f"{78:032x}", Outcome.OUTCOME_PUBLISHED),
+        (slice(77, None), f"{77:032x}", Outcome.OUTCOME_FORGOTTEN),
     ],
-    ids=["on the last page", "on none", "beyond a history that ends early"],
+    ids=["last page", "first page", "none", "beyond a history that ends early", "oldest", "before the oldest"],
 )
-async def test_a_history_of_several_pages_is_read_to_its_end(known: int, asked: str, outcome: int) -> None:
+async def test_a_history_of_several_pages_is_read_to_its_end(known: slice, asked: str, outcome: int) -> None:
     cluster = Cluster()
-    cluster.site.reads.record = replace(some_record(), generation=Generation(900))
-    cluster.replications[N1].rounds = _history(known)
+    cluster.site.reads.record = replace(some_record(), generation=Generation(2_500))
+    cluster.replications[N1].rounds = _history(2_500)[known]
     assert (await _outcome(cluster, asked)).outcome == outcome
+
+
+async def test_a_replica_that_knows_no_round_leaves_the_answer_to_another() -> None:
+    cluster = Cluster()
+    cluster.replications[N1].rounds, cluster.replications[N2].rounds = [], _history(42)
+    assert (await _outcome(cluster)).outcome == Outcome.OUTCOME_PUBLISHED
 
 
 async def test_round_that_no_journal_and_no_history_has_is_not_published() -> None:
     cluster = Cluster()
-    cluster.replications[N1].rounds = [round_ for round_ in _history(42) if round_.round_id != LOST]
+    cluster.replications[N1].rounds = _history(42, lost=0)
     assert (await _outcome(cluster)).outcome == Outcome.OUTCOME_NOT_PUBLISHED
 
 
@@ -430,7 +436,7 @@ async def test_round_that_may_still_be_published_is_undecided(
     prepared: dict[NodeId, tuple[RoundId, ...] | None],
 ) -> None:
     cluster = Cluster()
-    cluster.replications[N1].rounds = [round_ for round_ in _history(42) if round_.round_id != LOST]
+    cluster.replications[N1].rounds = _history(42, lost=0)
     for node, rounds in prepared.items():
         cluster.describe(node, prepared=rounds)
     assert (await _outcome(cluster)).outcome == Outcome.OUTCOME_UNDECIDED
@@ -438,7 +444,7 @@ async def test_round_that_may_still_be_published_is_undecided(
 
 async def test_round_is_undecided_while_too_few_replicas_answer() -> None:
     cluster = Cluster()
-    cluster.replications[N1].rounds = [round_ for round_ in _history(42) if round_.round_id != LOST]
+    cluster.replications[N1].rounds = _history(42, lost=0)
     cluster.links.cut(N1, N2)
     cluster.links.cut(N1, N3)
     assert (await _outcome(cluster)).outcome == Outcome.OUTCOME_UNDECIDED
