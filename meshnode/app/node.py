@@ -41,7 +41,7 @@ from meshnode.rpc.pipeline.server import RpcServer
 from meshnode.rpc.pipeline.spent_tokens import SpentTokens
 
 REPLAY_ENTRIES_MAX: Final = 1_000_000
-"""Most tokens that are remembered against replays. At 1,700 signed calls a second the window holds about 500,000."""
+"""Most tokens that are remembered against replays. With the default skew that is 3,500 mutating calls a second, kept up."""
 CATCH_UP_MS: Final = 2_000
 """How long a node that starts repairs before it says that it is ready. What a short absence missed takes 0.1 s, and then the next
 node may stop at once without taking the quorum along; who missed more goes on repairing beside its work."""

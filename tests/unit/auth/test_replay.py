@@ -46,15 +46,43 @@ def test_full_cache_refuses_rather_than_forgets_and_says_when_to_come_back() -> 
     assert len(cache) == 2
 
 
+def test_one_callers_flood_leaves_room_for_the_others_and_not_for_ever() -> None:
+    cache = ReplayCache(1_000, 160)
+
+    def taken(issuer: str, now_ms: int = 0) -> int:
+        for number in range(999):
+            try:
+                cache.remember(issuer, f"{now_ms}-{number}", now_ms)
+            except Overloaded:
+                return number
+        raise AssertionError("no bound")
+
+    assert [taken(f"app:{number}") for number in range(7)] == [160, 10, 10, 10, 10, 0, 0]
+    for issuer in ("app:0", "app:4"):
+        with pytest.raises(Unauthenticated):
+            cache.remember(issuer, "0-0", 1_000)
+    for number in range(20):  # a part goes with each call
+        cache.remember("node:n1", str(number), 1_001)
+    assert taken("app:0", 1_002) == 140
+
+
+def test_a_steady_stream_within_the_bound_is_never_refused() -> None:
+    cache = ReplayCache(1_000, 1_100)
+    for now_ms in range(5_000):
+        cache.remember("app:web", str(now_ms), now_ms)
+        with pytest.raises(Unauthenticated):
+            cache.remember("app:web", str(max(0, now_ms - 1_000)), now_ms)
+
+
 def test_cache_without_window_or_room_cannot_be_made() -> None:
     for window_ms, entries_max in ((0, 1), (1, 0)):
         with pytest.raises(InvalidRequest):
             ReplayCache(window_ms, entries_max)
 
 
-@given(st.lists(st.tuples(st.sampled_from("abcde"), st.integers(0, 400)), max_size=40))
-def test_no_token_is_taken_twice_within_a_window(steps: list[tuple[str, int]]) -> None:
-    cache = ReplayCache(1_000, 3)
+@given(st.lists(st.tuples(st.sampled_from("abcde"), st.integers(0, 400)), max_size=40), st.sampled_from([3, 64]))
+def test_no_token_is_taken_twice_within_a_window(steps: list[tuple[str, int]], most: int) -> None:
+    cache = ReplayCache(1_000, most)
     taken: dict[str, int] = {}
     now_ms = 0
     for jti, pause_ms in steps:
@@ -65,4 +93,4 @@ def test_no_token_is_taken_twice_within_a_window(steps: list[tuple[str, int]]) -
             continue
         assert jti not in taken or now_ms - taken[jti] > 1_000
         taken[jti] = now_ms
-        assert len(cache) <= 3
+        assert len(cache) <= most
