@@ -126,12 +126,15 @@ def write_new(path: Place, data: bytes, mode: int = 0o644) -> None:
         os.close(descriptor)
 
 
-def write_file(path: Path, data: bytes, *, mode: int = 0o644) -> None:
+def write_file(path: Path, data: bytes | Iterable[bytes], *, mode: int = 0o644) -> None:
     """Put `data` at `path` as a whole: durable bytes under another name, then renamed. The name is not synced."""
     temporary = path.with_name(path.name + ".tmp")
     descriptor = durable.create(temporary, os.O_WRONLY | os.O_TRUNC, mode)
     try:
-        durable.write(descriptor, temporary, data)
+        offset = 0
+        for piece in (data,) if isinstance(data, bytes) else data:
+            durable.write(descriptor, temporary, piece, offset)
+            offset += len(piece)
         durable.sync(descriptor, temporary)
     except BaseException:
         durable.unlink(temporary, is_missing_fine=True)
@@ -141,7 +144,7 @@ def write_file(path: Path, data: bytes, *, mode: int = 0o644) -> None:
     durable.rename(temporary, path)
 
 
-def write_durable(path: Path, data: bytes) -> None:
+def write_durable(path: Path, data: bytes | Iterable[bytes]) -> None:
     """`write_file`, and the name is durable too: two fsyncs."""
     write_file(path, data)
     sync_directory(path.parent)

@@ -98,26 +98,25 @@ class History:
 
     def end_with(self, rounds: Sequence[Round]) -> None:
         """Hold these rounds, durably, and those that are here and lead to them."""
-        own = self._leading_to(rounds[0]) if rounds else b""
-        if not own:
-            self.rewrite(rounds)
+        if not rounds:
+            self.rewrite(())
             return
-        write_durable(self._path, b"".join([own, *map(format_line, rounds)]))
-        if self._has_twice(rounds[-1]):
+        with open_lines(self._path) as lines:
+            start, end = self._leading_to(lines, rounds[0])
+            write_durable(self._path, chain(lines.blocks(start, end), [b"".join(map(format_line, rounds))]))
+        if end and self._has_twice(rounds[-1]):
             self._compact(rounds[-1])
 
-    def _leading_to(self, next_: Round) -> bytes:
-        """The lines up to the base of a round, from behind the last damaged one; none where that base is not among them."""
+    def _leading_to(self, lines: Lines, next_: Round) -> tuple[int, int]:
+        """Where the lines up to the base of a round lie, from behind the last damaged one; (0, 0) where that base is not among them."""
         start = end = 0
-        with open_lines(self._path) as lines:
-            for line in lines.each():
-                end += len(line) + 1
-                if not is_sound(line):
-                    start = end
-                elif base_of(line) + 1 >= next_.base_generation:
-                    is_base = parse_line(line, self._path).round_id == next_.base_round_id
-                    return lines.read(start, end) if is_base else b""
-        return b""
+        for line in lines.each():
+            end += len(line) + 1
+            if not is_sound(line):
+                start = end
+            elif base_of(line) + 1 >= next_.base_generation:
+                return (start, end) if parse_line(line, self._path).round_id == next_.base_round_id else (0, 0)
+        return 0, 0
 
     def last(self) -> Round | None:
         """The round applied last, None for none kept. Raises Corrupt."""
@@ -180,8 +179,7 @@ class History:
 
     def _compact(self, newest: Round) -> None:
         with open_lines(self._path) as lines:
-            kept = lines.read(self._first_kept(lines, newest))
-        write_durable(self._path, kept)
+            write_durable(self._path, lines.blocks(self._first_kept(lines, newest), lines.end))
 
     def _first_kept(self, lines: Lines, newest: Round) -> int:
         def is_old(line: bytes) -> bool:

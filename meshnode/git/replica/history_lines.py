@@ -23,8 +23,8 @@ from meshnode.core.round import Round, decode_round, encode_round
 
 _TAIL_BYTES: Final = 16 << 10
 _BUFFER_BYTES: Final = 64 << 10
-_SEARCHED_BYTES: Final = 1 << 20
-"""At once: the search holds the interpreter, and what is looked for mostly stands near the end."""
+_BLOCK_BYTES: Final = 1 << 20
+"""What is copied or searched at once: a search holds the interpreter, and a thread keeps the memory that it has had."""
 _CHECKSUM_DIGITS: Final = 16
 _BASE: Final = re.compile(rb'"base_generation":([0-9]{1,19})[,}]')
 
@@ -36,10 +36,13 @@ class Lines:
         self._file = file
         self.end: Final = end
 
-    def read(self, start: int, end: int | None = None) -> bytes:
-        """The bytes between two places."""
+    def blocks(self, start: int, end: int) -> Iterator[bytes]:
+        """The bytes between two places, in pieces."""
+        return (self._read(at, min(at + _BLOCK_BYTES, end)) for at in range(start, end, _BLOCK_BYTES))
+
+    def _read(self, start: int, end: int) -> bytes:
         self._file.seek(start)
-        return self._file.read((self.end if end is None else end) - start)
+        return self._file.read(end - start)
 
     def each(self, start: int = 0) -> Iterator[bytes]:
         """The lines from a place on."""
@@ -50,15 +53,15 @@ class Lines:
 
     def having(self, wanted: bytes, start: int) -> Iterator[bytes]:
         """Those lines from a place on that have these bytes, the last one first."""
-        end, size = self.end, _SEARCHED_BYTES
+        end, size = self.end, _BLOCK_BYTES
         while end > start:
             place = self.next_place(max(start, end - size), end)
-            data = self.read(place, end)
+            data = self._read(place, end)
             at = len(data)
             while (found := data.rfind(wanted, 0, at)) >= 0:
                 at = data.rfind(b"\n", 0, found) + 1
                 yield data[at : data.index(b"\n", found)]
-            end, size = place, _SEARCHED_BYTES if data else 2 * size
+            end, size = place, _BLOCK_BYTES if data else 2 * size
 
     def next_place(self, offset: int, limit: int | None = None) -> int:
         """The first place from an offset on, or `limit`."""

@@ -11,19 +11,21 @@ import pytest
 from meshnode.git.replica import history_lines
 from meshnode.git.replica.history import History
 from meshnode.git.replica.history_lines import Lines, format_line
-from tests.adapters.git.replica.test_store_journal import rounds
+from tests.adapters.git.replica.test_store_journal import rounds, timed
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_rounds_of_any_lengths_are_found(tmp_path, monkeypatch, seed):
     chance = Random(seed)
-    monkeypatch.setattr(history_lines, "_SEARCHED_BYTES", chance.choice([1, 600, 20_000, 1 << 20]))
+    monkeypatch.setattr(history_lines, "_BLOCK_BYTES", chance.choice([97, 600, 20_000, 1 << 20]))
     made = [
         replace(one, actor="a" * chance.choice([0, 1, 2, 900, 16_000, 70_000]))
-        for one in rounds(chance.randint(6, 40))[chance.randrange(6) :]
+        for one in timed(chance.randint(6, 40), 1)[chance.randrange(6) :]
     ]
     history = History(tmp_path / "history", 1_000)
-    history.rewrite(made)
+    cut = chance.randrange(1, len(made)) if len(made) > 1 else 0
+    history.rewrite(made[:cut])
+    history.end_with(made[cut:])
     for after in range(made[-1].generation + 2):
         later, limit = [one for one in made if one.generation > after], chance.randint(1, 5)
         assert history.beyond(after) == later
