@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 import pytest
 
 from meshnode.base.errors import PeerUnavailable
 from meshnode.base.ids import NodeId
 from meshnode.config import ReplicationSettings
+from meshnode.core.participant import Position
 from meshnode.engine.replica import history_pages
+from tests.adapters.git.replica.test_store_journal import timed
 from tests.sim.memory_cluster import MemoryCluster
 from tests.sim.test_cluster import NAME, A, B, C, play
 from tests.sim.test_replay import Source
@@ -62,12 +65,12 @@ def test_in_a_flood_every_node_remembers_it_and_forgets_it_in_time():
         (0, 47, {}, 47),
         (0, 3, {}, 3),
         (0, 0, {}, 0),
-        (KEPT.history_ms / 1_000, 61, {}, 3 * PAGE),
+        (KEPT.history_ms / 1_000, 61, {}, 61),
         (0, 61, {"ROUNDS_MAX": 2 * PAGE}, 2 * PAGE),
         (0, 61, {"EDITS_MAX": PAGE}, PAGE),
     ],
 )
-def test_a_replica_that_is_filled_takes_what_is_recent_as_far_as_its_source_knows(
+def test_a_replica_that_is_filled_takes_what_is_kept_as_far_as_its_source_knows(
     monkeypatch, pause_s, known, limits, taken
 ):
     for name, value in {"HISTORY_PAGE": PAGE, **limits}.items():
@@ -84,6 +87,26 @@ def test_a_replica_that_is_filled_takes_what_is_recent_as_far_as_its_source_know
         assert await fill_anew(cluster, "n3") == whole[len(whole) - taken :]
 
     play(story)
+
+
+@pytest.mark.parametrize(
+    ("history_rounds", "history_ms", "known", "taken"),
+    [(25, 0, 0, 30), (1, 0, 0, 10), (5, 35, 0, 40), (45, 35, 0, 50), (25, 0, 7, 27), (5, 0, 7, 7), (99, 0, 7, 60)],
+)
+async def test_no_page_is_read_that_is_known_or_would_not_be_kept(
+    monkeypatch, history_rounds, history_ms, known, taken
+):
+    monkeypatch.setattr(history_pages, "HISTORY_PAGE", PAGE)
+    made, asked = timed(60, 1), []
+
+    async def rounds_after(generation):
+        asked.append(generation)
+        return made[generation : generation + PAGE]
+
+    settings = ReplicationSettings(history_rounds=history_rounds, history_ms=history_ms)
+    position = Position(60, made[-1].round_id)
+    assert await history_pages.read_kept(position, made[60 - known :], rounds_after, settings) == made[-taken:]
+    assert len(asked) == math.ceil((taken - known) / PAGE)
 
 
 def test_a_source_that_goes_away_between_two_pages_leaves_no_shorter_memory(monkeypatch):

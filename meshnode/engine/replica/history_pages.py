@@ -10,6 +10,7 @@ from contextlib import aclosing
 from typing import Final
 
 from meshnode.base.ids import Generation
+from meshnode.config import ReplicationSettings
 from meshnode.core.participant import Position
 from meshnode.core.repair import HISTORY_PAGE
 from meshnode.core.round import Round
@@ -33,15 +34,21 @@ async def pages_before(position: Position, rounds_after: RoundsAfter) -> AsyncGe
             continue
         yield page
         rounds, edits = rounds + len(page), edits + sum([len(one.edits) for one in page])
-        position = Position(page[0].base_generation, page[0].base_round_id)
+        position = _base_of(page[0])
 
 
-async def read_recent(position: Position, rounds_after: RoundsAfter, time_ms: int) -> list[Round]:
-    """One page of the rounds that lead to a position, and all of the last `time_ms`. Raises MeshError."""
-    rounds: list[Round] = []
-    async with aclosing(pages_before(position, rounds_after)) as pages:
-        async for page in pages:
-            rounds[:0] = page
-            if not page[0].is_within(time_ms, rounds[-1]):
+async def read_kept(
+    position: Position, known: Sequence[Round], rounds_after: RoundsAfter, settings: ReplicationSettings
+) -> list[Round]:
+    """The rounds that lead to a position, as many as a history keeps; `known` are the last of them, or none. Raises MeshError."""
+    rounds = list(known)
+    async with aclosing(pages_before(_base_of(known[0]) if known else position, rounds_after)) as pages:
+        while len(rounds) < settings.history_rounds or rounds[0].is_within(settings.history_ms, rounds[-1]):
+            if (page := await anext(pages, None)) is None:
                 break
+            rounds[:0] = page
     return rounds
+
+
+def _base_of(round_: Round) -> Position:
+    return Position(round_.base_generation, round_.base_round_id)

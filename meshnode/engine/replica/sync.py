@@ -29,7 +29,7 @@ from meshnode.core.refs import EMPTY_DIGEST, digest_of, refs_after
 from meshnode.core.repair import HISTORY_PAGE, is_connected_history, oids_among, wants_next_page
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.engine.ground.meter import Meter
-from meshnode.engine.replica.history_pages import read_recent
+from meshnode.engine.replica.history_pages import read_kept
 from meshnode.engine.replica.pace import FillPace
 from meshnode.engine.replica.replay import replay
 from meshnode.engine.replica.replicas import Replicas, position_of
@@ -316,8 +316,7 @@ class Synchroniser:
         known = goal.rounds if goal.rounds and goal.rounds[-1].round_id == goal.state.round_id else ()
         if known and await self._remembers_before(key, known[0]):
             return known
-        rounds_after = partial(self.peers.history, source, key)
-        return max(known, await read_recent(position_of(goal.state), rounds_after, self.settings.history_ms), key=len)
+        return await read_kept(position_of(goal.state), known, partial(self.peers.history, source, key), self.settings)
 
     async def _remembers_before(self, key: ReplicaKey, next_: Round) -> bool:
         """Whether this replica knows a page of the rounds before one, or all that there were."""

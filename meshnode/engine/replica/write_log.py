@@ -2,7 +2,7 @@
 
     record's generation --> the block of rounds that ends there --> those that were asked for --> the block before it ...
 
-Not every replica remembers as much: one that was filled lately knows less. So each block is looked for at all of them, and what
+Not every replica remembers as much: one that was filled lately may know less. So each block is looked for at all of them, and what
 none has any more is the end.
 """
 
