@@ -13,7 +13,8 @@ from meshnode.config import ReplicationSettings
 from meshnode.core.participant import Position
 from meshnode.engine.replica import history_pages
 from tests.adapters.git.replica.test_store_journal import timed
-from tests.sim.memory_cluster import MemoryCluster
+from tests.sim.memory_cluster import MAIN, MemoryCluster
+from tests.sim.pushes import push
 from tests.sim.test_cluster import NAME, A, B, C, play
 from tests.sim.test_replay import Source
 
@@ -127,5 +128,27 @@ def test_a_source_that_goes_away_between_two_pages_leaves_no_shorter_memory(monk
             cluster.replications[node] = Leaving(cluster.replications[node], [], lambda missed: missed)
         assert await fill_anew(cluster, "n3") == await history_at(cluster, "n1")
         assert not errors
+
+    play(story)
+
+
+def test_what_a_source_forgets_during_a_long_fetch_is_known_all_the_same():
+    async def story(cluster):
+        await cluster.create("n1", NAME)
+        await push(cluster, "n1", NAME, [(MAIN, "", A)])
+        await flood(cluster, 60)
+        told = [await history_at(cluster, node) for node in ("n1", "n2")]
+        whole = list(told[0])
+
+        class Forgetting(Source):
+            def fetch_objects(self, key, wants, haves):
+                for history in told:
+                    history.clear()
+                return super().fetch_objects(key, wants, haves)
+
+        for node in ("n1", "n2"):
+            cluster.replications[node] = Forgetting(cluster.replications[node], [], lambda missed: missed)
+        assert await fill_anew(cluster, "n3") == whole
+        assert told == [[], []]
 
     play(story)

@@ -226,6 +226,7 @@ class Synchroniser:
             missing = await in_background(len(tips) + len(haves), _without, tips, haves)
         elif (missing := await self._find_missing(key, tips, has_references=local is not None)) and local is not None:
             haves = await in_background(len(local.refs), oids_among, local.refs.values())
+        history = await self._recent_history(key, source, goal)  # first: a busy source forgets it during a long fetch
         quarantine: RoundId | None = None
         if missing:
             with self.meter.repair_phase("fetch"), self._parents_fault(wanted):
@@ -233,7 +234,6 @@ class Synchroniser:
         self._empty_forks.discard(key)
         is_replaced = False
         try:
-            history = await self._recent_history(key, source, goal)
             async with self.replicas.locks.hold(key):
                 now = await disk.store.load(key)
                 if now is None or now.generation < wanted.generation:
