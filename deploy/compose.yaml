@@ -20,6 +20,10 @@ x-node: &node
   image: ${MESHNODE_IMAGE:-meshnode:latest}
   restart: unless-stopped
   stop_grace_period: 45s
+  # Docker cuts no log by itself, and a flood of writes would fill the disk that the repositories are on.
+  logging:
+    driver: json-file
+    options: {max-size: 200m, max-file: "5"}
   environment:
     MESHNODE_PUSH__IS_CREATE_ON_PUSH: "true"
     MESHNODE_POSITIONS__URL:  # only where the shell or .env has it: redis://redis:6379

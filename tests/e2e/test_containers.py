@@ -80,6 +80,12 @@ def test_operators_see_which_program_each_container_runs(project: Compose) -> No
     assert {(node["version"], node["commit"]) for node in nodes} == {(__version__, COMMIT)}
 
 
+def test_a_nodes_log_has_a_size(project: Compose) -> None:
+    assert (
+        project.podman("inspect", "--format", "{{.HostConfig.LogConfig.Size}}", project.container("node1")) == "200MB\n"
+    )
+
+
 def test_the_image_has_what_backups_to_buckets_need(project: Compose) -> None:
     project.podman("exec", project.container("node1"), "python3", "-c", "import obstore")
 
