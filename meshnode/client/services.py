@@ -2162,8 +2162,8 @@ class RepositoryService:
     ) -> repository_log_pb2.ListWritesResponse:
         """Who wrote what, newest first: which references went from where to where, by whom, when.
 
-        Replicas remember the last `replication.history_rounds` writes, so this is no record for ever; any node tells
-        what any consistent replica knows.
+        Replicas remember the last writes only (`replication.history_*`), so this is no record for ever; any node
+        tells what any consistent replica knows.
         """
         return await self._caller.unary(
             _REPOSITORY_LIST_WRITES, request, repository_log_pb2.ListWritesResponse, timeout_ms=timeout_ms
