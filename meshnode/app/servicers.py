@@ -42,12 +42,16 @@ from meshnode.rpc.content.url_imports import UrlImportServicer
 from meshnode.rpc.pipeline.forward import Forwarder
 from meshnode.rpc.pipeline.forward_stream import StreamForwarder
 from meshnode.rpc.pipeline.parts import Parts
+from meshnode.rpc.pipeline.retry import Patience
 
 
 def make_servicers(parts: NodeParts) -> dict[str, object]:
     """The servicers by full service name."""
     engine, own = parts.engine, parts.identity.node
-    accounts = Accounts(own=own, replication=engine.participant, peers=engine.peers, activity=engine.activity)
+    patience = Patience(engine.membership)
+    accounts = Accounts(
+        own=own, replication=engine.participant, peers=engine.peers, activity=engine.activity, patience=patience
+    )
     forwarder = Forwarder(
         own=own,
         router=engine.router,
@@ -109,6 +113,7 @@ def make_servicers(parts: NodeParts) -> dict[str, object]:
             scrubs=engine.scrubber,
             losses=engine.losses,
             upkeeper=engine.upkeeper,
+            patience=patience,
             remote=parts.peers,
             clock=parts.clock,
         ),

@@ -8,12 +8,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 
 from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import NodeId
 from meshnode.core.round import ReplicaKey
 from meshnode.ports import Activity, Peers, ReplicaDescription, Replication
-from meshnode.rpc.pipeline.retry import WAIT_MS, ask_with_retry
+from meshnode.rpc.pipeline.retry import Patience, why_unanswered
 
 Account = ReplicaDescription | str | None
 """What a member said of its replica; None: it has none; a text: why it did not say."""
@@ -35,14 +36,14 @@ class Accounts:
         replication: Replication,
         peers: Peers,
         activity: Activity,
-        retry_ms: int = WAIT_MS,
+        patience: Patience,
     ) -> None:
-        """A member is asked for a deep account for `retry_ms` before it counts as away."""
+        """`patience` is for deep accounts; for the others a member is asked once."""
         self._own = own
         self._replication = replication
         self._peers = peers
         self._activity = activity
-        self._retry_ms = retry_ms
+        self._patience = patience
 
     async def own(self, key: ReplicaKey, *, deep: bool) -> ReplicaDescription | None:
         """This node's account, with what it is doing about the replica."""
@@ -68,14 +69,14 @@ class Accounts:
             async with asyncio.timeout(time_ms / 1000):
                 if node == self._own:
                     return await self.own(key, deep=deep)
-                retry_ms = self._retry_ms if deep else 0
-                return await ask_with_retry(lambda: self._peers.describe(node, key, deep=deep), retry_ms)
+                question = partial(self._peers.describe, node, key, deep=deep)
+                return await self._patience.ask(node, question, time_ms=time_ms if deep else 0)
         except TimeoutError:
             return f"no answer within {time_ms} ms"
         except Corrupt as damage:
             return Damage(f"damaged: {damage}")
         except MeshError as error:
-            return f"no answer: {error.message}"
+            return why_unanswered(error) if deep else f"no answer: {error.message}"  # that one stands in tables
 
     def _doing(self, key: ReplicaKey, since_ms: int) -> str:
         for repair in self._activity.repairs():

@@ -17,7 +17,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.ports import Clock, Losses, Membership, Reads, Scrubs, Upkeeping
 from meshnode.rpc.pipeline.call import Answer, Call, forwarding_metadata
 from meshnode.rpc.pipeline.forward import UnaryForwarding
-from meshnode.rpc.pipeline.retry import WAIT_MS, ask_with_retry
+from meshnode.rpc.pipeline.retry import Patience, why_unanswered
 from meshnode.v1 import maintenance_pb2 as pb
 from meshnode.wire.maintenance import loss_message, scrub_message, upkeep_message
 from meshnode.wire.message import parse
@@ -41,11 +41,11 @@ class MaintenanceServicer:
         upkeeper: Upkeeping,
         remote: UnaryForwarding,
         clock: Clock,
-        retry_ms: int = WAIT_MS,
+        patience: Patience,
     ) -> None:
         self._own = own
         self._reads = reads
-        self._retry_ms = retry_ms
+        self._patience = patience
         self._membership = membership
         self._scrubs = scrubs
         self._losses = losses
@@ -92,9 +92,7 @@ class MaintenanceServicer:
             if chosen not in self._membership.nodes():
                 raise InvalidRequest("the cluster has no such node", node=chosen)
             call.facts["forwarded_to"] = chosen
-            return await self._remote.forward_unary(
-                chosen, call.method.path, call.body, forwarding_metadata(call), timeout_ms=self._left_ms(call)
-            )
+            return await self._hand_to(chosen, call)
         if request.dry_run:
             return loss_message(await self._losses.plan_loss(name, is_empty=request.empty))
         plan = await self._losses.accept_loss(name, actor=call.actor, is_empty=request.empty)
@@ -106,18 +104,12 @@ class MaintenanceServicer:
         try:
             if node == self._own:
                 return await self._scrub_here(key, call)
-            body = await ask_with_retry(
-                lambda: self._remote.forward_unary(
-                    node, call.method.path, call.body, forwarding_metadata(call), timeout_ms=self._left_ms(call)
-                ),
-                self._retry_ms,
-            )
-            replicas = parse(pb.ScrubRepositoryResponse, body).replicas
+            replicas = parse(pb.ScrubRepositoryResponse, await self._ask_member(node, call)).replicas
             if len(replicas) == 1 and replicas[0].node == node:
                 return replicas[0]
             return pb.ReplicaScrub(node=node, findings=["node gave a senseless answer"])
         except MeshError as error:
-            return pb.ReplicaScrub(node=node, findings=[f"no answer: {error.message}"])
+            return pb.ReplicaScrub(node=node, findings=[why_unanswered(error)])
 
     async def _scrub_here(self, key: ReplicaKey, call: Call) -> pb.ReplicaScrub:
         try:
@@ -131,15 +123,12 @@ class MaintenanceServicer:
         try:
             if node == self._own:
                 return await self._optimise_here(key, call)
-            body = await self._remote.forward_unary(
-                node, call.method.path, call.body, forwarding_metadata(call), timeout_ms=self._left_ms(call)
-            )
-            replicas = parse(pb.OptimizeRepositoryResponse, body).replicas
+            replicas = parse(pb.OptimizeRepositoryResponse, await self._ask_member(node, call)).replicas
             if len(replicas) == 1 and replicas[0].node == node:
                 return replicas[0]
             return pb.ReplicaUpkeep(node=node, note="node gave a senseless answer")
         except MeshError as error:
-            return pb.ReplicaUpkeep(node=node, note=f"no answer: {error.message}")
+            return pb.ReplicaUpkeep(node=node, note=why_unanswered(error))
 
     async def _optimise_here(self, key: ReplicaKey, call: Call) -> pb.ReplicaUpkeep:
         try:
@@ -149,6 +138,14 @@ class MaintenanceServicer:
             return pb.ReplicaUpkeep(node=self._own, note="not finished in time; it will be tried again by itself")
         except MeshError as error:
             return pb.ReplicaUpkeep(node=self._own, note=str(error))
+
+    async def _ask_member(self, node: NodeId, call: Call) -> bytes:
+        return await self._patience.ask(node, lambda: self._hand_to(node, call), time_ms=self._left_ms(call))
+
+    async def _hand_to(self, node: NodeId, call: Call) -> bytes:
+        return await self._remote.forward_unary(
+            node, call.method.path, call.body, forwarding_metadata(call), timeout_ms=self._left_ms(call)
+        )
 
     def _left_ms(self, call: Call) -> int:
         return max(1, call.deadline_ms - self._clock.monotonic_ms() - ANSWER_RESERVE_MS)

@@ -79,6 +79,7 @@ from meshnode.rpc.pipeline.key_search import KeySearch
 from meshnode.rpc.pipeline.observer import Observer
 from meshnode.rpc.pipeline.parts import Parts
 from meshnode.rpc.pipeline.pipeline import Pipeline
+from meshnode.rpc.pipeline.retry import Patience
 from meshnode.rpc.pipeline.server import RpcServer
 from meshnode.rpc.pipeline.spent_tokens import SpentTokens
 from tests.unit.engine.sites import a_site
@@ -162,6 +163,7 @@ class Site:
     listed_later: tuple[list[Node], list[Application]] | None = None
     """Who is known once the list is read again."""
     key_searches: int = 0
+    patience_ms: int = 0
     heard_of: list[NodeId] = field(default_factory=list)
     """Nodes that called, in order."""
     joins: list[str] = field(default_factory=list)
@@ -202,7 +204,7 @@ class Site:
             replication=self.replication,
             peers=self.peers,  # type: ignore[arg-type]
             activity=self.activity,
-            retry_ms=0,
+            patience=Patience(self.membership, self.patience_ms),
         )
         forwarder = Forwarder(
             own=self.own,
@@ -342,7 +344,7 @@ class Site:
                 upkeeper=self.upkeeper,
                 remote=self.remote,  # type: ignore[arg-type]
                 clock=self.clock,
-                retry_ms=0,
+                patience=Patience(self.membership, self.patience_ms),
             ),
         }
 

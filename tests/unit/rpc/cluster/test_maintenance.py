@@ -82,12 +82,14 @@ async def test_every_member_is_asked_and_all_sound_is_ok() -> None:
 
 
 async def test_a_member_that_does_not_answer_or_talks_nonsense_is_reported_and_not_ok() -> None:
-    site = MaintainedSite(others=FakeRemote({N2: PeerUnavailable("node did not answer"), N3: sound(N2)}))
+    site = MaintainedSite(
+        others=FakeRemote({N2: PeerUnavailable("node did not answer", detail="no such name"), N3: sound(N2)})
+    )
     async with site.calling("operator") as caller:
         answer = await caller.call(SCRUB, pb.ScrubRepositoryRequest(name=NAME), pb.ScrubRepositoryResponse)
     assert not answer.ok
     found = {replica.node: list(replica.findings) for replica in answer.replicas}
-    assert found[N2] == ["no answer: node did not answer"]
+    assert found[N2] == ["no answer: node did not answer (no such name)"]
     assert found[N3] == ["node gave a senseless answer"]
 
 
@@ -215,6 +217,28 @@ async def test_replicas_are_optimised_one_after_the_other() -> None:
     assert answer.ok
     assert [(replica.node, replica.packs_after) for replica in answer.replicas] == [(N1, 2), (N2, 1), (N3, 1)]
     assert len(site.upkeeper.asked) == 1
+
+
+@pytest.mark.parametrize(
+    ("method", "request_", "response", "answer"),
+    [
+        (SCRUB, pb.ScrubRepositoryRequest(name=NAME), pb.ScrubRepositoryResponse, sound),
+        (OPTIMIZE, pb.OptimizeRepositoryRequest(name=NAME), pb.OptimizeRepositoryResponse, optimised),
+    ],
+)
+async def test_a_member_that_is_found_at_the_second_try_counts(method, request_, response, answer) -> None:
+    class Moved(FakeRemote):
+        async def forward_unary(self, node, *arguments, **options):
+            try:
+                return await super().forward_unary(node, *arguments, **options)
+            finally:
+                self.answers[node] = answer(node)
+
+    site = MaintainedSite(
+        others=Moved({N2: PeerUnavailable("node did not answer"), N3: answer(N3)}), patience_ms=60_000
+    )
+    async with site.calling("operator") as caller:
+        assert (await caller.call(method, request_, response)).ok
 
 
 async def test_replica_that_could_not_be_optimised_says_why() -> None:
