@@ -9,8 +9,10 @@ Source: gRPC's src/core/resolver/polling_resolver.cc, and its policy pick_first.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from ipaddress import ip_address
+from math import ceil
 from typing import Final
 
 import grpc
@@ -86,14 +88,14 @@ class NameSearch:
 
     async def _run(self) -> None:
         while self._is_due():
-            async with self._dial() as fresh:
+            async with _connected(self._dial) as fresh:
                 useless = await self._find_useless(fresh)
             await self._replace(useless)
             await asyncio.sleep(PAUSE_S)
 
-    async def _find_useless(self, fresh: Channel) -> set[Channel]:
+    async def _find_useless(self, fresh: Channel | None) -> set[Channel]:
         """The channels that do not lead to the node though a fresh one does. Calls may run on the others."""
-        if not await _can_connect(fresh):
+        if fresh is None:
             self._has_doubt = False  # the next call that is refused brings it back
             return set()
         astray = set()
@@ -111,12 +113,24 @@ class NameSearch:
         return None
 
 
-async def _can_connect(fresh: Channel) -> bool:
-    """Whether its first attempt succeeds."""
-    for _ in range(_LOOKS_MAX):
-        if fresh.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY:
-            return True
-        if has_failed(fresh):
-            break
-        await asyncio.sleep(_LOOK_S)
-    return False
+@asynccontextmanager
+async def _connected(dial: Callable[[], Channel]) -> AsyncIterator[Channel | None]:
+    """A new channel that has connected; None where its first attempt fails.
+
+    A lookup without an answer may be slow or lost. So it is waited for, and beside it another one begins after each pause.
+    """
+    tried = [dial()]
+    try:
+        for look in range(1, _LOOKS_MAX):
+            ready = [one for one in tried if one.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY]
+            if ready or has_failed(tried[0]):
+                break
+            if look % ceil(PAUSE_S / _LOOK_S) == 0:
+                if len(tried) > 1:
+                    await tried.pop().close()
+                tried.append(dial())
+            await asyncio.sleep(_LOOK_S)
+        yield ready[0] if ready else None
+    finally:
+        for one in tried:
+            await one.close()

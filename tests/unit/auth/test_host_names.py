@@ -65,6 +65,25 @@ async def test_a_node_is_found_again_without_another_call_that_fails(name, has_b
         await channel.close()
 
 
+async def test_an_attempt_that_gets_no_answer_holds_up_no_later_one(name):
+    site = Site(own=N2)
+    async with site.serving():
+        channel = await failed_channel(site)
+        with socket.create_server(("127.0.0.1", 0)) as mute:
+            name.port, earlier = mute.getsockname()[1], len(name.dialled)
+
+            def are_open():
+                return [one.get_state().name != "SHUTDOWN" for one in name.dialled[earlier:]]
+
+            await until(lambda: any(are_open()[:-3]))  # the first may only be slow
+            assert sum(are_open()) == 2
+            name.port = site.port
+            await until(lambda: not channel.is_broken)
+        await channel.unary(HEALTH, b"", timeout_ms=60_000)
+        await channel.close()
+    assert {one.get_state().name for one in name.dialled} == {"SHUTDOWN"}
+
+
 @pytest.mark.parametrize("is_stream", [False, True])
 async def test_a_connection_to_another_node_at_the_old_address_is_left(name, is_stream):
     site, other = Site(own=N2), Site(own=N3)
