@@ -94,6 +94,18 @@ class Compose:
                 raise
         return self._run(command, timeout_s, check=check)
 
+    def up(self, *services: str) -> None:
+        """Start services on a new network, whose bridge keeps its hardware address.
+
+        Debian 12's netavark lets that change when a container comes or goes (its pull request 833); the others then reach
+        no name server for many seconds.
+        """
+        self.compose("up", "--detach", "etcd1")
+        bridge = self.podman("network", "inspect", "--format", "{{.NetworkInterface}}", f"{_PROJECT}_default").strip()
+        address = Path("/sys/class/net", bridge, "address").read_text().strip()
+        self._run([find_program("ip", package="iproute2"), "link", "set", bridge, "address", address], 60, check=True)
+        self.compose("up", "--detach", *services)
+
     def operator(self, *arguments: str) -> str:
         """Run the `meshnode` command with the operator's key.
 
@@ -170,7 +182,7 @@ def running_compose(directory: Path) -> Iterator[Compose]:
         _build(project)
         with _running_service(project):
             try:
-                project.compose("up", "--detach", "redis", "node1", "node2", "node3")
+                project.up("redis", "node1", "node2", "node3")
                 yield project
             except AssertionError as error:
                 raise AssertionError(f"{error}\n{project.logs()}") from error

@@ -122,7 +122,7 @@ def test_a_node_joins_and_everything_comes_up_again(project: Compose) -> None:
     wait_ready(project, 4)
     project.operator("cluster", "refresh")
     project.compose("down", "--timeout", "45")
-    project.compose("up", "--detach", "node1", "node2", "node3", "node4")
+    project.up("node1", "node2", "node3", "node4")
     for node in (1, 2, 3, 4):
         wait_ready(project, node)
     assert "4 nodes, 0 catalog keys written" in project.podman("logs", project.container("init"))

@@ -4,8 +4,7 @@ A node that came back with another address (a container started again) is unreac
 connection tries the address it knows, fails, and only then asks for the new one. For a question that may be repeated
 and whose answer a person waits for, "node did not answer" would be untrue a second later.
 
-That takes longer where a lookup is lost, as when a container network's name server reloads for the very container that
-asks. A node that has its lease is known to run, so it is asked for longer.
+That takes longer where lookups are lost. A node that has its lease is known to run, so it is asked for longer.
 """
 
 from __future__ import annotations
