@@ -97,6 +97,8 @@ def _wear(bench: Bench, *, writers: int, pushes: int, turns: int) -> None:
         5 * writers * pushes * turns
     )  # the short turns of `_compare` miss some upkeep
     note = f"{1000 * spent:.1f} ms of processor time on all nodes, with the upkeep until the last one"
+    # About half of the turns meet a combination, so the median jumps between those that do and those that do not.
+    note += f"; all turns together {sum(last.seconds) / sum(first.seconds):.2f}x"
     total = f"{4 * writers * pushes * turns:,} small pushes"
     bench.table.add(Row(f"the last of {total}", last, first, "1.0x", note))
 
