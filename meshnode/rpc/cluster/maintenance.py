@@ -24,6 +24,8 @@ from meshnode.wire.message import parse
 
 ANSWER_RESERVE_MS: Final = 500
 """Left of the deadline to report what the others said."""
+RETRY_PART: Final = 4
+"""A member that gives no answer is asked again for a quarter of the time that is left: others may be asked after it."""
 STILL_RUNNING: Final = "still reading; it goes on, `repo show` and the node's log tell the rest"
 
 
@@ -140,7 +142,8 @@ class MaintenanceServicer:
             return pb.ReplicaUpkeep(node=self._own, note=str(error))
 
     async def _ask_member(self, node: NodeId, call: Call) -> bytes:
-        return await self._patience.ask(node, lambda: self._hand_to(node, call), time_ms=self._left_ms(call))
+        time_ms = self._left_ms(call) // RETRY_PART
+        return await self._patience.ask(node, lambda: self._hand_to(node, call), time_ms=time_ms)
 
     async def _hand_to(self, node: NodeId, call: Call) -> bytes:
         return await self._remote.forward_unary(

@@ -241,6 +241,18 @@ async def test_a_member_that_is_found_at_the_second_try_counts(method, request_,
         assert (await caller.call(method, request_, response)).ok
 
 
+async def test_a_member_that_is_away_leaves_the_next_one_time_to_optimise() -> None:
+    site = MaintainedSite(
+        others=FakeRemote({N2: PeerUnavailable("node did not answer"), N3: optimised(N3)}), patience_ms=60_000
+    )
+    async with site.calling("operator") as caller:
+        await caller.call(
+            OPTIMIZE, pb.OptimizeRepositoryRequest(name=NAME), pb.OptimizeRepositoryResponse, timeout_ms=12_000
+        )
+    assert site.others.asked[-1][0] == N3
+    assert site.others.times_ms[-1] > 2_000
+
+
 async def test_replica_that_could_not_be_optimised_says_why() -> None:
     site = MaintainedSite(others=FakeRemote({N2: PeerUnavailable("node did not answer"), N3: optimised(N2)}))
     site.upkeeper.error = ReplicaBehind("this replica is being repaired")
