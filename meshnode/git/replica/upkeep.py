@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import Corrupt, MeshError, ReplicaBehind, RepositoryNotFound
+from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts, size_of
 from meshnode.git.disk import durable
@@ -74,6 +75,8 @@ class GitUpkeep:
         """Where combinations are being made."""
         self._count = 0
         self._search = DeltaSearch()
+        self._graphs = KeyedLocks()
+        """A git that meets the lock file of another fails, as it does for damage."""
 
     async def packs(self, key: ReplicaKey) -> list[PackFacts]:
         """The replica's own packs."""
@@ -174,7 +177,7 @@ class GitUpkeep:
     async def write_commit_graph(self, key: ReplicaKey) -> None:
         """Write a new layer, or all of it where layers became many."""
         args = ["commit-graph", "write", "--reachable", "--split", "--no-progress"]
-        async with self._replicas.at_upkeep(key):
+        async with self._graphs.hold(key), self._replicas.at_upkeep(key):
             await self._run(key, args, b"", GRAPH_MS, NICENESS)
         await on_disk(touch_graph, graph_of(self._replicas.layout.objects(key)))
 

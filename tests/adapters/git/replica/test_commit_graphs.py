@@ -1,5 +1,6 @@
 """A commit graph changes no answer, whatever dates commits have; one that is damaged goes, and nothing is built on it."""
 
+import asyncio
 from itertools import permutations
 
 import pytest
@@ -155,3 +156,14 @@ async def test_a_bundle_is_whole_beside_a_damaged_bitmap_whatever_git_is_told_ot
     path.write_bytes(data.replace(all_nine, (0xFF).to_bytes(8)))
     chunks = GitContents(queries(git_disk)).bundle(KEY, [(MAIN, git_disk.objects.third)], [], "sha1")
     assert b"PACK\0\0\0\2\0\0\0\x09" in b"".join([chunk async for chunk in chunks])
+
+
+async def test_graphs_that_are_asked_for_at_once_are_written_in_turn(git_disk):
+    """A git that meets another's lock fails, which would be taken for damage."""
+    stores, tip = await with_graph(git_disk), git_disk.objects.third
+    for number in range(50):
+        tip = add_commit(git_disk, tip, number, "later")
+        await asyncio.gather(*(stores.upkeep.write_commit_graph(KEY) for _ in range(8)))
+    repository = git_disk.repository(KEY)
+    git("commit-graph", "verify", git_dir=repository)
+    assert any(bytes.fromhex(tip) in path.read_bytes() for path in graphs(repository))
