@@ -166,6 +166,27 @@ def test_a_long_history_that_comes_at_once_has_a_commit_graph_soon() -> None:
     play(story, count=1)
 
 
+def test_looks_beside_a_large_combination_lead_to_one_commit_graph_after_it() -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper, key, own = cluster.engine("n1").upkeeper, await key_of(cluster), packs["n1"]
+        own.bytes_per_ms = 5_000
+        for _ in range(upkeeper.settings.packs_min):
+            own.add(GRAPH_OBJECTS)
+        upkeeper.note_pack(key)
+        for _ in range(10):
+            await cluster.clock.sleep(3_000)
+            for _ in range(upkeeper.settings.packs_min):
+                own.add(1)
+                upkeeper.note_pack(key)
+        await cluster.clock.sleep(3_000)
+        assert (own.running, own.graphs) == (1, 0)
+        assert own.combined >= 5, "the small ones, beside it"
+        await cluster.clock.sleep(300_000)
+        assert (own.running, own.graphs) == (0, 1)
+
+    play(story, count=0)
+
+
 def test_what_nobody_has_looked_at_since_the_start_or_is_new_as_a_whole_is_looked_at_with_its_next_pack() -> None:
     """Nodes that started again every minute had replicas of 60,000 commits without a commit graph, and ever more packs."""
 

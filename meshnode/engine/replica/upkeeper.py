@@ -107,6 +107,8 @@ class Upkeeper:
     _since_graph: LruCache[ReplicaKey, int] = field(default_factory=lambda: LruCache(SEEN_MAX), init=False)
     """Packs combined since the commit graph was written; `GRAPH_PACKS` where much came in few. The graph of one that is forgotten
     is written later."""
+    _awaiting_graph: set[ReplicaKey] = field(default_factory=set, init=False)
+    """Replicas whose commit graph waits for a place; it will hold what comes meanwhile too."""
     _flooded: dict[ReplicaKey, bool] = field(default_factory=dict, init=False)
     """Replicas whose rest is waited for, and whether a pack has come since that was asked last."""
 
@@ -221,10 +223,7 @@ class Upkeeper:
             try:
                 while True:
                     report = await self._combine(key, self._packs_min(), may_hurry=True, is_at_rest=is_at_rest)
-                    if (self._since_graph.peek(key) or 0) >= GRAPH_PACKS:
-                        self._since_graph.drop(key)
-                        async with self._heavy:  # of a long history it is as much work as a large combination
-                            await self.upkeep.write_commit_graph(key)
+                    await self._write_graph_if_due(key)
                     if not report.removed:
                         break
                     self._await_rest(key)
@@ -315,6 +314,20 @@ class Upkeeper:
             },
         )
         return report
+
+    async def _write_graph_if_due(self, key: ReplicaKey) -> None:
+        if (self._since_graph.peek(key) or 0) < GRAPH_PACKS or key in self._awaiting_graph:
+            return
+        self._awaiting_graph.add(key)
+        try:
+            await self._heavy.acquire()  # of a long history it is as much work as a large combination
+        finally:
+            self._awaiting_graph.discard(key)
+        try:
+            self._since_graph.drop(key)
+            await self.upkeep.write_commit_graph(key)
+        finally:
+            self._heavy.release()
 
     async def _pack_references(self, key: ReplicaKey, *, is_asked: bool) -> None:
         if packed := await self.upkeep.pack_references(key, is_asked=is_asked):
