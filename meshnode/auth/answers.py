@@ -172,6 +172,7 @@ def fail_call(
     trust: Trust, signed: SignedRequest, error: grpc.aio.AioRpcError, *, request: MessageTrace, response: MessageTrace
 ) -> CallFailed:
     """What an error status means to the caller."""
+    error.__traceback__ = None  # its frames hold the call, and a closed channel goes on dialling while it has one
     detail = error.details() or ""
     trailing = trailing_of(error.trailing_metadata())
     try:

@@ -203,14 +203,16 @@ class SignedChannel:
         sent = MessageTrace.of(body)
         try:
             answer = await call
+            trailing = trailing_of(await call.trailing_metadata())
+            detail = await call.details() or ""
         except grpc.aio.AioRpcError as error:
             raise fail_call(self._trust, signed, error, request=sent, response=MessageTrace()) from error
         except asyncio.CancelledError:
             if is_cancelled_from_outside():
                 raise
             raise closed_meanwhile() from None
-        trailing = trailing_of(await call.trailing_metadata())
-        detail = await call.details() or ""
+        finally:
+            del call  # whoever keeps a failure keeps this frame; see `fail_call`
         self._trust.check_ok(signed, detail, trailing, request=sent, response=MessageTrace.of(answer))
         return answer
 

@@ -9,7 +9,8 @@ word without its signature, and nothing irreversible may be done with it. Nothin
 `started()` or the first step of the iteration, because the request is signed with its first message.
 
 A request of several messages is fed by one task while the answer is read. It belongs to the stream: whichever way the
-stream ends, the task is cancelled and awaited, and `messages` is closed.
+stream ends, the task is cancelled and awaited, and `messages` is closed. Neither the stream nor the frames of its failure hold
+gRPC's call after that: a closed channel goes on dialling while it has one.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 from types import TracebackType
-from typing import Any, Final, Self, cast
+from typing import Any, Final, Self, TypeAlias, cast
 
 import grpc
 
@@ -44,6 +45,8 @@ the same request can go to another node."""
 LARGE_BYTES: Final = 16 << 10
 """After such a message the next is worth three more turns of the loop (`_read_to_its_end`)."""
 
+_Call: TypeAlias = "grpc.aio.StreamStreamCall[Any, Any] | grpc.aio.UnaryStreamCall[Any, Any]"
+
 
 class SignedStream:
     """An async iterator over the answer's messages. For one reader."""
@@ -68,7 +71,7 @@ class SignedStream:
         self._clock = clock
         self._deadline_ms = clock.monotonic_ms() + timeout_ms
         self._metadata = metadata
-        self._call: grpc.aio.StreamStreamCall[Any, Any] | grpc.aio.UnaryStreamCall[Any, Any] | None = None
+        self._call: _Call | None = None
         self._feeder: asyncio.Task[None] | None = None
         self._may_be_sealed = is_read and isinstance(messages, bytes)
         self._signed = SignedRequest("", "")
@@ -99,7 +102,9 @@ class SignedStream:
         except asyncio.CancelledError:
             await self._break_off()
             raise
-        if call.done() and await call.code() is not grpc.StatusCode.OK:
+        has_failed = call.done() and await call.code() is not grpc.StatusCode.OK
+        del call
+        if has_failed:
             self._ahead = await anext(self)
         return initial
 
@@ -138,13 +143,15 @@ class SignedStream:
             if self._source_error is not None:
                 raise self._source_error from None
             raise closed_meanwhile() from None
+        finally:
+            del call
         if not isinstance(answer, bytes):
             await self._finish()
             raise StopAsyncIteration
         self._response.note(answer)
         return answer
 
-    async def _read(self, call: grpc.aio.StreamStreamCall[Any, Any] | grpc.aio.UnaryStreamCall[Any, Any]) -> object:
+    async def _read(self, call: _Call) -> object:
         """The next message, or EOF; of short answers, which have one, without waiting for what is not needed yet."""
         if self._response.count == 0 and isinstance(self._messages, bytes):
             # `read` asks for a message only when the request was sent and the initial metadata came: 50 us more. The call's
@@ -173,7 +180,7 @@ class SignedStream:
     ) -> None:
         await self.aclose()
 
-    async def _begin(self) -> grpc.aio.StreamStreamCall[Any, Any] | grpc.aio.UnaryStreamCall[Any, Any]:
+    async def _begin(self) -> _Call:
         if self._call is not None:
             return self._call
         if self._is_over:
@@ -201,9 +208,7 @@ class SignedStream:
             raise closed_meanwhile() from None
         return self._call
 
-    def _open(
-        self, first: bytes, timeout_s: float, metadata: grpc.aio.Metadata
-    ) -> grpc.aio.StreamStreamCall[Any, Any] | grpc.aio.UnaryStreamCall[Any, Any]:
+    def _open(self, first: bytes, timeout_s: float, metadata: grpc.aio.Metadata) -> _Call:
         if isinstance(self._messages, bytes):  # all of it goes out at once; on the wire it looks the same
             self._request.note(first)
             self._is_request_complete = True
@@ -255,10 +260,9 @@ class SignedStream:
         return True
 
     async def _finish(self) -> None:
-        assert self._call is not None
-        call = self._call
-        trailing = trailing_of(await call.trailing_metadata())
-        detail = await call.details() or ""
+        if self._call is None:
+            raise closed_meanwhile()
+        trailing, detail = await _status_of(self._call)
         is_request_complete = self._is_request_complete
         await self._break_off()
         if self._source_error is not None:
@@ -280,10 +284,16 @@ class SignedStream:
         if self._feeder is not None and not self._feeder.done():
             self._feeder.cancel()
             await asyncio.wait([self._feeder])
+        self._call = self._feeder = None
         await close(self._messages)
 
 
-async def _read_to_its_end(call: grpc.aio.StreamStreamCall[Any, Any] | grpc.aio.UnaryStreamCall[Any, Any]) -> object:
+async def _status_of(call: _Call) -> tuple[dict[str, str | bytes], str]:
+    """The trailing metadata and the detail."""
+    return trailing_of(await call.trailing_metadata()), await call.details() or ""
+
+
+async def _read_to_its_end(call: _Call) -> object:
     """As `call.read`, but a cancelled reader ends the call and not the read: `grpc.aio` would never free a message that has come.
 
     Source: `execute_batch` in grpc/_cython/_cygrpc/aio/callback_common.pyx.pxi.

@@ -288,7 +288,8 @@ async def test_a_reader_who_leaves_amid_large_messages_ends_the_call_and_not_its
     async with running(Echo()) as target, channel_to(target) as channel:
         stream = channel.stream("/echo/Echo", source.messages(), timeout_ms=SOON_MS)
         assert await anext(stream) == await anext(stream)
-        read = stream._call.read
+        call = stream._call
+        read = call.read
 
         async def watched():
             began.set()
@@ -297,9 +298,26 @@ async def test_a_reader_who_leaves_amid_large_messages_ends_the_call_and_not_its
             finally:
                 cancelled.append(asyncio.current_task().cancelling())
 
-        stream._call.read = watched
+        call.read = watched
         reader = asyncio.create_task(collect(stream))
         await began.wait()
         reader.cancel()
         await asyncio.wait([reader])
-        assert (reader.cancelled(), stream._call.cancelled(), source.is_closed, cancelled) == (True, True, True, [0])
+        assert (reader.cancelled(), call.cancelled(), source.is_closed, cancelled) == (True, True, True, [0])
+
+
+async def test_stream_that_is_closed_just_as_its_answer_ends_is_not_believed(monkeypatch) -> None:
+    async with running(Echo()) as target, channel_to(target) as channel:
+        stream = channel.stream("/echo/Echo", b"a", timeout_ms=SOON_MS)
+        assert await anext(stream) == b"a"
+        read = stream._read
+
+        async def read_then_close(call):
+            answer = await read(call)
+            await stream.aclose()
+            return answer
+
+        monkeypatch.setattr(stream, "_read", read_then_close)
+        with pytest.raises(CallFailed) as failure:
+            await anext(stream)
+    assert (failure.value.code, failure.value.was_answered) == (grpc.StatusCode.CANCELLED, False)
