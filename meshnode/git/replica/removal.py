@@ -24,15 +24,14 @@ from meshnode.git.replica.legacy_names import rename_to_utf8
 from meshnode.git.replica.replica_files import FILLING, ReplicaFiles
 from meshnode.presence import is_there
 
-_UPKEEP: Final = (
-    "objects/pack/tmp_*",
-    "objects/pack/.tmp-*",
-    "objects/info/commit-graphs/*.lock",
-    "objects/info/commit-graphs/tmp_graph_*",
-)
-"""What git leaves that dies while it combines packs or writes a commit graph."""
+_UPKEEP: Final = {
+    "pack-objects": ("objects/pack/tmp_*", "objects/pack/.tmp-*"),
+    "commit-graph": ("objects/info/commit-graphs/*.lock", "objects/info/commit-graphs/tmp_graph_*"),
+}
+"""What each command leaves that dies. One may run beside the other."""
 _TEMPORARY: Final = (
-    *_UPKEEP,
+    *_UPKEEP["pack-objects"],
+    *_UPKEEP["commit-graph"],
     "objects/??/tmp_obj_*",
     "objects/tmp_objdir-*",
     "objects/incoming-*",
@@ -118,9 +117,9 @@ def tidy_after_crash(layout: Layout, key: ReplicaKey) -> None:
             durable.unlink(path)
 
 
-def tidy_after_upkeep(git_dir: Path) -> None:
+def tidy_after_upkeep(git_dir: Path, command: str) -> None:
     """Remove what a git that was killed has left of a pack or a commit graph; nobody else makes those in place."""
-    for path in find_names(git_dir, _UPKEEP):
+    for path in find_names(git_dir, _UPKEEP[command]):
         remove_tree(path)
 
 

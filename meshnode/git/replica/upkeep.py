@@ -277,10 +277,10 @@ class GitUpkeep:
                     niceness=niceness,
                 )
         except BaseException:  # killed, by its deadline or because nobody waits any more
-            await on_disk(tidy_after_upkeep, git_dir)
+            await on_disk(tidy_after_upkeep, git_dir, args[0])
             raise
         if done.returncode < 0:
-            await on_disk(tidy_after_upkeep, git_dir)
+            await on_disk(tidy_after_upkeep, git_dir, args[0])
             killed = MeshError("git was killed", command=args[0], signal=-done.returncode)
             raise bad_sector_of(done.returncode) or killed
         if done.returncode != 0:

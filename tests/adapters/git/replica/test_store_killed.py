@@ -32,7 +32,10 @@ from tests.contract.replica_fixtures import (
 __all__ = ["source"]
 
 LOCKS: Final = ("packed-refs.lock", "refs/heads/main.lock")
-UPKEEP: Final = ("objects/pack/tmp_pack_x", "objects/info/commit-graphs/commit-graph-chain.lock")
+UPKEEP: Final = {
+    "pack-objects": "objects/pack/tmp_pack_x",
+    "commit-graph": "objects/info/commit-graphs/commit-graph-chain.lock",
+}
 KILLED: Final = "kill -9 $$"
 HANGING: Final = "exec sleep 600"
 _DYING: Final = """#!/bin/sh
@@ -124,7 +127,7 @@ async def test_upkeep_that_is_killed_leaves_no_half_pack_and_no_lock(
     tmp_path: Path, source: Source, monkeypatch: pytest.MonkeyPatch, command: str, end: str
 ) -> None:
     """A pack as large as all that it was to combine stayed until the next start, and the next try left another."""
-    dying = Dying(tmp_path, source, monkeypatch, command, end, *UPKEEP)
+    dying = Dying(tmp_path, source, monkeypatch, command, end, UPKEEP[command])
     stores = dying.disk.open()
     objects = dying.disk.objects
     writes = await created(stores)
@@ -148,13 +151,13 @@ async def test_upkeep_that_is_killed_leaves_no_half_pack_and_no_lock(
 async def test_upkeep_that_nobody_waits_for_any_more_leaves_nothing(
     tmp_path: Path, source: Source, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    dying = Dying(tmp_path, source, monkeypatch, "commit-graph", HANGING, *UPKEEP)
+    dying = Dying(tmp_path, source, monkeypatch, "commit-graph", HANGING, UPKEEP["commit-graph"])
     stores = dying.disk.open()
     await created(stores)
     dying.flag.touch()
     waiting = asyncio.ensure_future(stores.upkeep.write_commit_graph(KEY))
     async with asyncio.timeout(10):
-        while len(dying.left()) < len(UPKEEP):  # noqa: ASYNC110 - another process makes them
+        while not dying.left():  # noqa: ASYNC110 - another process makes it
             await asyncio.sleep(0.01)
     waiting.cancel()
     with pytest.raises(asyncio.CancelledError):
@@ -212,3 +215,22 @@ async def test_a_bad_sector_is_damage_and_no_fault_of_a_push(
     dying.flag.touch()
     with pytest.raises(Corrupt, match="page"):
         await push_and_keep_up()
+
+
+async def test_a_combination_that_is_killed_leaves_a_commit_graph_under_way_its_lock(
+    tmp_path: Path, source: Source, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without it that git fails, as it does for damage."""
+    dying = Dying(tmp_path, source, monkeypatch, "pack-objects", KILLED, *UPKEEP.values())
+    stores, objects = dying.disk.open(), dying.disk.objects
+    writes = await created(stores)
+    for oid, haves in ((objects.first, []), (objects.third, [objects.first])):
+        await write(stores, writes, writes.update({MAIN: oid}, has_pack=True), dying.disk.pack([oid], haves))
+    lock = dying.disk.repository(KEY) / UPKEEP["commit-graph"]
+    lock.parent.mkdir(parents=True)
+    lock.touch()
+    dying.flag.touch()
+    with pytest.raises(MeshError):
+        await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))
+    assert dying.is_dead
+    assert dying.left() == [UPKEEP["commit-graph"]]
