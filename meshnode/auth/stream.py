@@ -9,8 +9,8 @@ word without its signature, and nothing irreversible may be done with it. Nothin
 `started()` or the first step of the iteration, because the request is signed with its first message.
 
 A request of several messages is fed by one task while the answer is read. It belongs to the stream: whichever way the
-stream ends, the task is cancelled and awaited, and `messages` is closed. Neither the stream nor the frames of its failure hold
-gRPC's call after that: a closed channel goes on dialling while it has one.
+stream ends, the task is cancelled and awaited, and `messages` is closed. The stream and a CallFailed let go of
+gRPC's call then: a closed channel goes on dialling while it has one.
 """
 
 from __future__ import annotations

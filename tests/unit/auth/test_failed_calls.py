@@ -1,4 +1,4 @@
-"""A failure that somebody keeps holds no call of gRPC: as long as one is there, a closed channel stays connected or goes on dialling."""
+"""A failure that somebody keeps holds no call of gRPC: as long as one is there, a closed channel goes on dialling."""
 
 import asyncio
 import gc
@@ -17,13 +17,12 @@ LONG_MS = 60_000
 def calls():
     """Counts the calls that were made since, and are still in memory; nothing looks for cycles meanwhile."""
 
-    def count():
-        return sum(grpc.aio.Call in type(one).__mro__ for one in gc.get_objects())
+    def find():
+        return {one for one in gc.get_objects() if grpc.aio.Call in type(one).__mro__}
 
-    gc.collect()
     gc.disable()
-    before = count()
-    yield lambda: count() - before
+    before = find()  # those of other tests may go at any time
+    yield lambda: len(find() - before)
     gc.enable()
 
 
@@ -36,13 +35,13 @@ async def one():
     yield b"a"
 
 
-async def fail(channel, method, way, timeout_ms=LONG_MS):
+async def fail(channel, method, way):
     try:
         if way == "unary":
-            await channel.unary(method, b"a", timeout_ms=timeout_ms)
+            await channel.unary(method, b"a", timeout_ms=LONG_MS)
         else:
             messages = {"stream": lambda: b"a", "upload": one, "endless upload": one_and_no_end}[way]()
-            async with channel.stream(method, messages, timeout_ms=timeout_ms) as stream:
+            async with channel.stream(method, messages, timeout_ms=LONG_MS) as stream:
                 if way != "stream":
                     await stream.started()
                 async for _ in stream:
