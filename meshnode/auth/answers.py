@@ -14,6 +14,7 @@ from typing import Final
 
 import grpc
 
+from meshnode.auth.ended_calls import let_go_of_call
 from meshnode.auth.jwt import digest, recall_token
 from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.responses import RESPONSE_METADATA, MessageTrace, verify_response
@@ -172,7 +173,7 @@ def fail_call(
     trust: Trust, signed: SignedRequest, error: grpc.aio.AioRpcError, *, request: MessageTrace, response: MessageTrace
 ) -> CallFailed:
     """What an error status means to the caller."""
-    error.__traceback__ = None  # its frames hold the call, and a closed channel goes on dialling while it has one
+    let_go_of_call(error)
     detail = error.details() or ""
     trailing = trailing_of(error.trailing_metadata())
     try:

@@ -29,6 +29,7 @@ from meshnode.auth.answers import (
     is_cancelled_from_outside,
     trailing_of,
 )
+from meshnode.auth.ended_calls import let_go_of_call
 from meshnode.auth.host_names import NameSearch, has_failed
 from meshnode.auth.proxies import proxy_variable
 from meshnode.auth.registry import KeyRegistry
@@ -207,12 +208,13 @@ class SignedChannel:
             detail = await call.details() or ""
         except grpc.aio.AioRpcError as error:
             raise fail_call(self._trust, signed, error, request=sent, response=MessageTrace()) from error
-        except asyncio.CancelledError:
+        except asyncio.CancelledError as error:
+            let_go_of_call(error)
             if is_cancelled_from_outside():
                 raise
             raise closed_meanwhile() from None
         finally:
-            del call  # whoever keeps a failure keeps this frame; see `fail_call`
+            del call  # whoever keeps a failure keeps this frame
         self._trust.check_ok(signed, detail, trailing, request=sent, response=MessageTrace.of(answer))
         return answer
 

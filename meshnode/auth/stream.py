@@ -9,8 +9,8 @@ word without its signature, and nothing irreversible may be done with it. Nothin
 `started()` or the first step of the iteration, because the request is signed with its first message.
 
 A request of several messages is fed by one task while the answer is read. It belongs to the stream: whichever way the
-stream ends, the task is cancelled and awaited, and `messages` is closed. The stream and a CallFailed let go of
-gRPC's call then: a closed channel goes on dialling while it has one.
+stream ends, the task is cancelled and awaited, and `messages` is closed. The stream and its failure let go of
+gRPC's call then (`ended_calls.py`).
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from meshnode.auth.answers import (
     is_cancelled_from_outside,
     trailing_of,
 )
+from meshnode.auth.ended_calls import cancel_call, let_go_of_call
 from meshnode.auth.responses import MessageTrace
 from meshnode.auth.tokens import SignedRequest
 from meshnode.base.errors import InvalidRequest
@@ -99,11 +100,13 @@ class SignedStream:
         call = await self._begin()
         try:
             initial = trailing_of(await call.initial_metadata())
-        except asyncio.CancelledError:
+            has_failed = call.done() and await call.code() is not grpc.StatusCode.OK
+        except asyncio.CancelledError as error:
+            let_go_of_call(error)
             await self._break_off()
             raise
-        has_failed = call.done() and await call.code() is not grpc.StatusCode.OK
-        del call
+        finally:
+            del call
         if has_failed:
             self._ahead = await anext(self)
         return initial
@@ -136,7 +139,8 @@ class SignedStream:
             if self._source_error is not None:
                 raise self._source_error from error
             raise failed from error
-        except asyncio.CancelledError:
+        except asyncio.CancelledError as error:
+            let_go_of_call(error)
             await self._break_off()
             if is_cancelled_from_outside():
                 raise
@@ -238,6 +242,7 @@ class SignedStream:
         except Exception as error:  # noqa: BLE001 - the source's, handed to the reader, who raises it
             self._source_error = error
             call.cancel()
+            del call  # the error has this frame
             return
         if is_open:
             self._is_request_complete = True
@@ -280,7 +285,7 @@ class SignedStream:
     async def _break_off(self) -> None:
         self._is_over = True
         if self._call is not None:
-            self._call.cancel()
+            cancel_call(self._call)
         if self._feeder is not None and not self._feeder.done():
             self._feeder.cancel()
             await asyncio.wait([self._feeder])

@@ -24,6 +24,7 @@ import grpc
 import grpc.aio
 from google.protobuf.message import Message
 
+from meshnode.auth.ended_calls import let_go_of_call
 from meshnode.auth.host_names import has_failed, has_host_name
 from meshnode.base.errors import CatalogUnavailable, OutcomeUnknown, Unauthenticated
 from meshnode.base.quick_dataclass import dataclass
@@ -282,10 +283,12 @@ class EtcdMembers:
         try:
             result: Answer = await call(request, timeout=timeout_s, metadata=metadata)
         except grpc.aio.AioRpcError as error:
+            let_go_of_call(error)
             if method.is_optional and error.code() is grpc.StatusCode.UNIMPLEMENTED:
                 return method.answer()
             raise
         except asyncio.CancelledError as error:
+            let_go_of_call(error)
             if _is_cancelling():
                 raise
             # The channel was closed under the call: by `close`, or because the member is dialled anew.

@@ -25,6 +25,7 @@ from typing import Any, Final
 import grpc
 import grpc.aio
 
+from meshnode.auth.ended_calls import let_go_of_call
 from meshnode.base.errors import CatalogUnavailable, Forbidden, MeshError, TooLarge
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.catalog.etcd_errors import Verdict, judge, refusal
@@ -226,12 +227,16 @@ async def _stream(
                 raise _Broken("the stream ended")
             yield response
     except grpc.aio.AioRpcError as error:
+        let_go_of_call(error)
         raise _Broken("the stream failed") from error
     except TimeoutError as error:
+        let_go_of_call(error)
         raise _Broken("the member is silent") from error
     except asyncio.InvalidStateError as error:  # what grpc raises for a write to a stream that has just ended
+        let_go_of_call(error)
         raise _Broken("the stream ended") from error
     except asyncio.CancelledError as error:
+        let_go_of_call(error)
         if (task := asyncio.current_task()) is not None and task.cancelling():
             raise
         raise _Broken("the channel was closed") from error
@@ -240,6 +245,7 @@ async def _stream(
         if reading is not None:
             reading.cancel()
             await asyncio.gather(reading, return_exceptions=True)
+        del call, reading  # whoever keeps a failure keeps this frame
 
 
 async def _pause(place: _Place) -> None:

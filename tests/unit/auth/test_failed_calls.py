@@ -1,13 +1,13 @@
 """A failure that somebody keeps holds no call of gRPC: as long as one is there, a closed channel goes on dialling."""
 
 import asyncio
-import gc
 import socket
 
 import grpc
 import pytest
 
 from meshnode.auth.channel import CallFailed
+from tests.grpc_calls import counting_calls
 from tests.unit.auth.echo import Echo, channel_to, running
 
 LONG_MS = 60_000
@@ -15,15 +15,8 @@ LONG_MS = 60_000
 
 @pytest.fixture
 def calls():
-    """Counts the calls that were made since, and are still in memory; nothing looks for cycles meanwhile."""
-
-    def find():
-        return {one for one in gc.get_objects() if grpc.aio.Call in type(one).__mro__}
-
-    gc.disable()
-    before = find()  # those of other tests may go at any time
-    yield lambda: len(find() - before)
-    gc.enable()
+    with counting_calls() as count:
+        yield count
 
 
 async def one_and_no_end():
@@ -35,18 +28,24 @@ async def one():
     yield b"a"
 
 
+async def one_and_an_error():
+    yield b"a"
+    raise OSError("the disk is gone")
+
+
 async def fail(channel, method, way):
     try:
         if way == "unary":
             await channel.unary(method, b"a", timeout_ms=LONG_MS)
         else:
-            messages = {"stream": lambda: b"a", "upload": one, "endless upload": one_and_no_end}[way]()
+            sources = {"upload": one, "endless upload": one_and_no_end, "broken upload": one_and_an_error}
+            messages = sources[way]() if way in sources else b"a"
             async with channel.stream(method, messages, timeout_ms=LONG_MS) as stream:
                 if way != "stream":
                     await stream.started()
                 async for _ in stream:
                     pass
-    except CallFailed as failure:
+    except (CallFailed, OSError, asyncio.CancelledError) as failure:
         return failure
     raise AssertionError("it was answered")
 
@@ -71,4 +70,35 @@ async def test_where_the_peer_refuses_or_is_not_believed(calls, method, way):
     async with running(Echo()) as target, channel_to(target) as channel:
         failure = await fail(channel, f"/echo/{method}", way)
     assert failure.was_answered == (method == "RefuseAtOnce")
+    assert calls() == 0
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_where_the_caller_is_cancelled(calls, way):
+    echo = Echo()
+    async with running(echo) as target, channel_to(target) as channel:
+        calling = asyncio.create_task(fail(channel, "/echo/Hang", way))
+        await echo.reached.wait()
+        calling.cancel()
+        failure = await calling
+    assert isinstance(failure, asyncio.CancelledError)
+    assert calls() == 0
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_where_the_channel_is_closed_meanwhile(calls, way):
+    echo = Echo()
+    async with running(echo) as target:
+        async with channel_to(target) as channel:
+            calling = asyncio.create_task(fail(channel, "/echo/Hang", way))
+            await echo.reached.wait()
+        failure = await calling
+    assert failure.code is grpc.StatusCode.CANCELLED
+    assert calls() == 0
+
+
+async def test_where_the_source_of_an_upload_fails(calls):
+    async with running(Echo()) as target, channel_to(target) as channel:
+        failure = await fail(channel, "/echo/Echo", "broken upload")
+    assert isinstance(failure, OSError)
     assert calls() == 0
