@@ -148,7 +148,7 @@ class SidecarParts:
             await self.cluster.close()
         await self.objects.close()
         await self.diffs.close()
-        self.commands.withhold(self._lock)
+        self.commands.withhold(self)
         os.close(self._lock)
 
     def _make_migrator(self, cluster: Cluster, places: Places, gate: WriteGate) -> Migrator:
@@ -180,7 +180,7 @@ class SidecarParts:
         """Lock the data directory, and end what git processes of a sidecar that was killed would still change."""
         self._lock = lock_data(self.config.node.data)
         end_orphans(self._lock)
-        self.commands.hand_down(self._lock)
+        self.commands.hand_down(self._lock, owner=self)
 
     def _on_keys(self, nodes: Sequence[Node], applications: Sequence[Application]) -> None:
         for refused in self.registry.replace(nodes, applications):

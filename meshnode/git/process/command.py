@@ -25,6 +25,7 @@ import os
 import shutil
 import subprocess
 import sys
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -102,7 +103,7 @@ class GitCommands:
         self._path = path
         self._config = (*_CONFIG, *config)
         self._paths_bytes_max = paths_bytes_max
-        self._inherited: tuple[int, ...] = ()
+        self._inherited: weakref.WeakKeyDictionary[object, int] = weakref.WeakKeyDictionary()
         self._runs = Places(concurrency_max, queue_max)
         self._streams = Places(streams_max, queue_max)
         self._question_runs = Places(streams_max, queue_max, lane_max=concurrency_max)
@@ -116,14 +117,16 @@ class GitCommands:
         """Whether this machine has coreutils' `stdbuf`; a git that is linked statically does not heed it."""
         return self._stdbuf is not None
 
-    def hand_down(self, descriptor: int) -> None:
-        """Let every process inherit a descriptor, by which it is known when this one is gone (`git/process/orphans.py`)."""
-        self._inherited = (descriptor,)
+    def hand_down(self, descriptor: int, *, owner: object) -> None:
+        """Let every process inherit a descriptor, by which it is known when this one is gone (`git/process/orphans.py`).
 
-    def withhold(self, descriptor: int) -> None:
-        """Let nobody inherit this descriptor any more: it is about to be closed."""
-        if self._inherited == (descriptor,):
-            self._inherited = ()
+        That holds for as long as `owner` is there, who may close it as it goes.
+        """
+        self._inherited = weakref.WeakKeyDictionary({owner: descriptor})
+
+    def withhold(self, owner: object) -> None:
+        """Let nobody inherit the descriptor of `owner` any more: it is about to be closed."""
+        self._inherited.pop(owner, None)
 
     async def run(
         self,
@@ -261,6 +264,7 @@ class GitCommands:
     ) -> subprocess.Popen[bytes]:
         if _IS_LEAKING:
             _check_descriptors()
+        inherited = dict(self._inherited)  # its owner is not collected before the process has it
         return subprocess.Popen(
             argv,
             stdin=subprocess.PIPE if has_stdin else subprocess.DEVNULL,
@@ -268,7 +272,7 @@ class GitCommands:
             stderr=subprocess.PIPE,
             bufsize=0,
             close_fds=True,
-            pass_fds=self._inherited,
+            pass_fds=tuple(inherited.values()),
             start_new_session=True,
             cwd=directory,
             env=environment,

@@ -391,13 +391,13 @@ class ReplicaFiles:
         with disk_errors():
             durable.make_directory(layout.data)
             lock = durable.create(layout.node_lock, os.O_RDWR, 0o600)
-            weakref.finalize(self, _let_go, self.commands, lock)
+            weakref.finalize(self, os.close, lock)
             try:
                 fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except (BlockingIOError, PermissionError) as error:
                 raise MeshError("data directory is in use by another process", path=str(layout.data)) from error
             end_orphans(lock)
-            self.commands.hand_down(lock)
+            self.commands.hand_down(lock, owner=self)
             for directory in (layout.repositories, layout.incoming, layout.damaged, layout.trash, layout.touched):
                 durable.make_directory(directory)
             if any(layout.incoming.iterdir()):
@@ -419,8 +419,3 @@ class _Stepping(Turn):
         if ending[0] is not None:
             self._forget(self._key)
         self._leave()
-
-
-def _let_go(commands: GitCommands, lock: int) -> None:
-    commands.withhold(lock)
-    os.close(lock)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import signal
 import subprocess
@@ -123,3 +124,20 @@ async def test_a_store_that_is_dropped_leaves_nothing_to_inherit(tmp_path: Path)
     assert done.returncode == 0
     assert done.stdout.split() == [b"0", b"1", b"2", b"3"]  # the last one is how ls reads the directory
     assert children() == []
+
+
+async def test_stores_that_are_collected_just_as_git_starts_do_not_close_what_it_inherits(tmp_path, monkeypatch):
+    commands, start = GitCommands(), subprocess.Popen
+    held = [open_stores(tmp_path, commands, None, None)]
+
+    def collect_and_start(*arguments, **options):
+        held.clear()
+        gc.collect()
+        os.fstat(*options["pass_fds"])  # a pipe of `Popen` could take its number, and hide that it was closed
+        return start(*arguments, **options)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(subprocess, "Popen", collect_and_start)
+        await commands.run(["version"], git_dir=None, deadline_ms=60_000)
+    gc.collect()
+    await commands.run(["version"], git_dir=None, deadline_ms=60_000)
