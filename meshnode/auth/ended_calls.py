@@ -14,7 +14,7 @@ import grpc
 
 def let_go_of_call(error: BaseException) -> None:
     """Take the frames so far from what a call of gRPC has raised, and what it was raised over."""
-    error.__traceback__ = error.__context__ = None
+    error.__traceback__ = error.__context__ = error.__cause__ = None
 
 
 def cancel_call(call: grpc.aio.Call) -> None:

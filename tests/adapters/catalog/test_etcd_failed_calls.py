@@ -7,6 +7,7 @@ import grpc
 import pytest
 
 from meshnode.base.errors import Forbidden, MeshError, OutcomeUnknown
+from meshnode.catalog import etcd_watch
 from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
 from tests.adapters.catalog.fake_etcd import NO_LEADER, TIMED_OUT, FakeEtcd, fail, stay_silent
 from tests.adapters.catalog.test_etcd_members import TXN, WRITE, connected
@@ -53,11 +54,16 @@ async def test_where_the_wait_for_an_answer_is_ended(end, kind):
         assert calls() == 0
 
 
-async def test_where_a_watch_has_broken():
+@pytest.mark.parametrize("first", [[None], []], ids=["broken off", "silent"])
+async def test_a_watch_that_goes_on_holds_only_its_present_call(monkeypatch, first):
+    if not first:
+        monkeypatch.setattr(etcd_watch, "PROBE_S", 0.05)
+        monkeypatch.setattr(etcd_watch, "SILENCE_S", 0.1)
+    hint = pb.WatchResponse(created=True, header=pb.ResponseHeader(revision=7))
     with counting_calls() as calls:
-        hint = pb.WatchResponse(created=True, header=pb.ResponseHeader(revision=7))
-        async with FakeEtcd({}, watch=[[None], [None], [hint]]) as member, connected(member) as catalog:
+        async with FakeEtcd({}, watch=[first, *[[hint]] * 100]) as member, connected(member) as catalog:
             async with aclosing(catalog.watch("")) as events:
                 await anext(events)
-        assert len(member.watches) == 3
+                assert len(member.watches) >= 2
+                assert calls() == 1
         assert calls() == 0
