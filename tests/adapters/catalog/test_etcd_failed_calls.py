@@ -30,7 +30,7 @@ async def test_where_a_member_refuses(step, kind):
         async with FakeEtcd({TXN: [NO_LEADER, step]}) as member, connected(member, deadline_ms=60_000) as catalog:
             failure = await failure_of(catalog.transact([], WRITE))
         assert isinstance(failure, kind)
-        assert calls() == 0
+        assert await calls() == 0
 
 
 @pytest.mark.parametrize(("end", "kind"), [("cancel", asyncio.CancelledError), ("close", OutcomeUnknown)])
@@ -51,7 +51,7 @@ async def test_where_the_wait_for_an_answer_is_ended(end, kind):
                     await writing
             failure = await writing
         assert isinstance(failure, kind)
-        assert calls() == 0
+        assert await calls() == 0
 
 
 @pytest.mark.parametrize("first", [[None], []], ids=["broken off", "silent"])
@@ -65,5 +65,5 @@ async def test_a_watch_that_goes_on_holds_only_its_present_call(monkeypatch, fir
             async with aclosing(catalog.watch("")) as events:
                 await anext(events)
                 assert len(member.watches) >= 2
-                assert calls() == 1
-        assert calls() == 0
+                assert await calls() == 1
+        assert await calls() == 0

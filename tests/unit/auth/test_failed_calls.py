@@ -60,7 +60,7 @@ async def test_where_nobody_listens(calls, way):
         async with channel_to(f"127.0.0.1:{taken.getsockname()[1]}") as channel:
             failure = await fail(channel, "/echo/Echo", way)
     assert failure.code is grpc.StatusCode.UNAVAILABLE
-    assert calls() == 0
+    assert await calls() == 0
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ async def test_where_the_peer_refuses_or_is_not_believed(calls, method, way):
     async with running(Echo()) as target, channel_to(target) as channel:
         failure = await fail(channel, f"/echo/{method}", way)
     assert failure.was_answered == (method == "RefuseAtOnce")
-    assert calls() == 0
+    assert await calls() == 0
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -82,7 +82,7 @@ async def test_where_the_caller_is_cancelled(calls, way):
         calling.cancel()
         failure = await calling
     assert isinstance(failure, asyncio.CancelledError)
-    assert calls() == 0
+    assert await calls() == 0
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -94,11 +94,11 @@ async def test_where_the_channel_is_closed_meanwhile(calls, way):
             await echo.reached.wait()
         failure = await calling
     assert failure.code is grpc.StatusCode.CANCELLED
-    assert calls() == 0
+    assert await calls() == 0
 
 
 async def test_where_the_source_of_an_upload_fails(calls):
     async with running(Echo()) as target, channel_to(target) as channel:
         failure = await fail(channel, "/echo/Echo", "broken upload")
     assert isinstance(failure, OSError)
-    assert calls() == 0
+    assert await calls() == 0
