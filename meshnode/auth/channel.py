@@ -26,7 +26,6 @@ from meshnode.auth.answers import (
     Trust,
     closed_meanwhile,
     fail_call,
-    is_cancelled_from_outside,
     trailing_of,
 )
 from meshnode.auth.ended_calls import let_go_of_call
@@ -36,6 +35,7 @@ from meshnode.auth.registry import KeyRegistry
 from meshnode.auth.stream import SignedStream
 from meshnode.auth.tokens import MessageTrace, TokenSigner
 from meshnode.base.errors import InvalidRequest
+from meshnode.base.waits import is_cancelled_from_outside
 from meshnode.open_files import connections_max
 from meshnode.ports import Clock
 

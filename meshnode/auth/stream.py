@@ -29,7 +29,6 @@ from meshnode.auth.answers import (
     Trust,
     closed_meanwhile,
     fail_call,
-    is_cancelled_from_outside,
     trailing_of,
 )
 from meshnode.auth.ended_calls import cancel_call, let_go_of_call
@@ -37,6 +36,7 @@ from meshnode.auth.responses import MessageTrace
 from meshnode.auth.tokens import SignedRequest
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.iterators import close
+from meshnode.base.waits import is_cancelled_from_outside
 from meshnode.ports import Clock
 
 CONTINUE_KEY: Final = "mesh-continue"

@@ -50,6 +50,12 @@ def is_left_alone() -> bool:
     return _LEFT_ALONE.get()() is asyncio.current_task()
 
 
+def is_cancelled_from_outside() -> bool:
+    """Whether a CancelledError is this task's own. One is raised too where only the call or future that it awaits was cancelled."""
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
+
+
 async def ends_within(task: asyncio.Future[Any], time_s: float) -> bool:
     """Whether `task` has ended, in whatever way, before the time is over. It goes on whatever becomes of who waits.
 

@@ -28,6 +28,7 @@ from meshnode.auth.ended_calls import let_go_of_call
 from meshnode.auth.host_names import has_failed, has_host_name
 from meshnode.base.errors import CatalogUnavailable, OutcomeUnknown, Unauthenticated
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.waits import is_cancelled_from_outside
 from meshnode.catalog.etcd_errors import NO_AUTHENTICATION, Verdict, judge, refusal
 from meshnode.catalog.etcd_settings import EtcdSettings
 from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
@@ -289,7 +290,7 @@ class EtcdMembers:
             raise
         except asyncio.CancelledError as error:
             let_go_of_call(error)
-            if _is_cancelling():
+            if is_cancelled_from_outside():
                 raise
             # The channel was closed under the call: by `close`, or because the member is dialled anew.
             nothing = grpc.aio.Metadata()
@@ -338,9 +339,3 @@ def _channel(endpoint: str, settings: EtcdSettings) -> grpc.aio.Channel:
 
 def _now_s() -> float:
     return asyncio.get_running_loop().time()
-
-
-def _is_cancelling() -> bool:
-    """Whether someone asked the current task to stop, as opposed to the channel having been closed under it."""
-    task = asyncio.current_task()
-    return task is not None and task.cancelling() > 0

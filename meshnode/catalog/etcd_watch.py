@@ -28,6 +28,7 @@ import grpc.aio
 from meshnode.auth.ended_calls import let_go_of_call
 from meshnode.base.errors import CatalogUnavailable, Forbidden, MeshError, TooLarge
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.waits import is_cancelled_from_outside
 from meshnode.catalog.etcd_errors import Verdict, judge, refusal
 from meshnode.catalog.etcd_members import EtcdMembers, Member
 from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
@@ -237,7 +238,7 @@ async def _stream(
         raise _Broken("the stream ended") from error
     except asyncio.CancelledError as error:
         let_go_of_call(error)
-        if (task := asyncio.current_task()) is not None and task.cancelling():
+        if is_cancelled_from_outside():
             raise
         raise _Broken("the channel was closed") from error
     finally:

@@ -17,6 +17,7 @@ from typing import Final, TypeVar
 
 from meshnode.base.errors import CatalogUnavailable, MeshError, OutcomeUnknown
 from meshnode.base.quick_dataclass import dataclass
+from meshnode.base.waits import is_cancelled_from_outside
 from meshnode.catalog.sqlite_batch import Transaction
 from meshnode.catalog.sqlite_file import CatalogFile
 
@@ -142,7 +143,7 @@ class Worker:
                 raise CatalogUnavailable("the catalog is too busy", path=str(self._path)) from error
             raise OutcomeUnknown("the catalog's file does not answer", path=str(self._path)) from error
         except asyncio.CancelledError as error:
-            if self._is_closed and future.cancelled() and not _is_cancelling():
+            if self._is_closed and future.cancelled() and not is_cancelled_from_outside():
                 raise CatalogUnavailable("the catalog is closed", path=str(self._path)) from error
             raise
         finally:
@@ -184,9 +185,3 @@ def _end(waiting: Sequence[_Waiting], outcomes: Sequence[int | Exception | None]
             one.result.set_exception(outcome)
         else:
             one.result.set_result(outcome)
-
-
-def _is_cancelling() -> bool:
-    """Whether someone asked the current task to stop, as opposed to its job having been taken back."""
-    task = asyncio.current_task()
-    return task is not None and task.cancelling() > 0
