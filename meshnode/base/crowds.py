@@ -21,6 +21,11 @@ T = TypeVar("T")
 
 PAUSES: Final = 4
 """Parts of a wait, at least. It ends after one in which nobody has come, where the processor has time again: the others have done their work."""
+PATIENCE: Final = 3
+"""How many times as long regulars are waited for where other places have work meanwhile."""
+REGULAR_MEETINGS: Final = 4
+MEETINGS_MAX: Final = 6
+"""Writers are regulars from the first count on; it stops at the second. Those who pause between writes meet by chance, and would wait in vain."""
 PLACES_MAX: Final = 10_000
 """One that is forgotten begins without a wait."""
 
@@ -34,8 +39,18 @@ class _Crowd:
     """Most that were inside at once since the last wait ended."""
     most_before: int = 0
     """The same between that wait and the one before it."""
+    has_met: bool = False
+    """Whether one has come to others since the last wait ended."""
+    meetings: int = 0
+    """One up for each wait at whose end that was so, one down for each other."""
     left_s: float = -math.inf
     on_entry: Callable[[], None] | None = None
+
+    def end_wait(self) -> None:
+        """Begin to count anew."""
+        self.most_before, self.most = self.most, self.inside
+        self.meetings = min(self.meetings + 1, MEETINGS_MAX) if self.has_met else max(self.meetings - 1, 0)
+        self.has_met = False
 
 
 class Crowds(Generic[K]):
@@ -63,6 +78,7 @@ class Crowds(Generic[K]):
         crowd.inside += 1
         crowd.most = max(crowd.most, crowd.inside)
         if crowd.inside > 1:
+            crowd.has_met = True
             self._wait.time_turn()
         if crowd.on_entry is not None:
             crowd.on_entry()
@@ -72,10 +88,13 @@ class Crowds(Generic[K]):
             crowd.inside -= 1
             crowd.left_s = asyncio.get_running_loop().time()
 
-    async def gather(self, place: K, waiting: Sized, *, is_behind_others: bool = False) -> None:
+    async def gather(
+        self, place: K, waiting: Sized, *, is_behind_others: bool = False, has_other_work: bool = False
+    ) -> None:
         """Return when no more are to be waited for beside those who are `waiting`, which grows meanwhile.
 
         `is_behind_others`: those who are inside and do not wait are answered together with these, so they cannot come back before.
+        `has_other_work`: the node does not stand idle meanwhile, so regulars are waited for longer, in parts without a limit of their own.
         """
         crowd = self._crowds.get(place)
         if crowd is None:
@@ -84,8 +103,10 @@ class Crowds(Generic[K]):
         if is_behind_others:
             expected -= crowd.inside - len(waiting)
         if expected > 1 and (crowd.inside > 1 or asyncio.get_running_loop().time() - crowd.left_s < MET_MS / 1_000):
-            wait_ms = await self._wait.begin_known_ms()
-            now_s, pause_ms = asyncio.get_running_loop().time, min(wait_ms / PAUSES, self._pause_ms_max)
+            is_patient = has_other_work and crowd.meetings >= REGULAR_MEETINGS
+            wait_ms = await self._wait.begin_known_ms() * (PATIENCE if is_patient else 1)
+            pause_ms = min(wait_ms / PAUSES, math.inf if is_patient else self._pause_ms_max)
+            now_s = asyncio.get_running_loop().time
             last_s = now_s() + (wait_ms - pause_ms / 2) / 1_000
             while now_s() < last_s:
                 before = len(waiting)
@@ -94,7 +115,7 @@ class Crowds(Generic[K]):
                 await _wait_until(crowd, lambda: len(waiting) >= expected, pause_ms)
                 if len(waiting) == before and not await self._wait.is_still_busy():
                     break
-        crowd.most_before, crowd.most = crowd.most, crowd.inside
+        crowd.end_wait()
 
 
 async def _wait_until(crowd: _Crowd, are_all_there: Callable[[], bool], time_ms: float) -> None:

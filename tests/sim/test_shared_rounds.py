@@ -194,6 +194,37 @@ def test_pushes_that_keep_coming_to_a_busy_node_gather_and_none_waits_much_longe
     play(story)
 
 
+@pytest.mark.parametrize(("repositories", "rounds"), [(1, {2}), (2, {1})])
+def test_a_slow_regular_is_waited_for_where_other_repositories_are_written_to(repositories: int, rounds: set) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        loop, names = asyncio.get_running_loop(), [f"agents/r{number}" for number in range(repositories)]
+        for name in names:
+            await cluster.create("n1", name)
+            await push(cluster, "n1", name, [(MAIN, "", A)])
+
+        async def work() -> None:
+            while True:
+                loop.spend(0.002)  # type: ignore[attr-defined]
+                await asyncio.sleep(0)
+
+        async def pushed(name: str, number: int, after_s: float) -> None:
+            await asyncio.sleep(after_s)
+            assert f"ok {branch(number)}" in await push(cluster, "n1", name, [(branch(number), "", oid(number))])
+
+        async def pairs(number: int, apart_s: float) -> list[int]:
+            await asyncio.gather(*(pushed(name, 2 * number + one, one * apart_s) for name in names for one in (0, 1)))
+            return [(await cluster.record(name)).generation for name in names]
+
+        working = asyncio.create_task(work())
+        for number in range(1, 9):
+            before = await pairs(number, 0)
+        after = await pairs(9, 0.12)
+        working.cancel()
+        assert {new - old for old, new in zip(before, after, strict=True)} == rounds
+
+    play(story)
+
+
 def test_each_write_of_a_round_counts_for_whether_a_node_is_busy() -> None:
     async def story(cluster: MemoryCluster) -> None:
         before = await begin(cluster)

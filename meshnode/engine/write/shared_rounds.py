@@ -92,9 +92,12 @@ class SharedRounds:
         lets those who came apart go on together.
         """
         key = self._writer.records.last_known_key(name)
-        is_calm = asyncio.get_running_loop().time() - self._met_s >= MET_MS / 1_000
-        is_lone = is_calm and key is not None and not self._crowds.company(key)
+        is_lone = self._is_calm() and key is not None and not self._crowds.company(key)
         return await self._writer.records.find_to_write(name, is_lone=is_lone)
+
+    def _is_calm(self) -> bool:
+        """Whether no rounds of several repositories have met of late."""
+        return asyncio.get_running_loop().time() - self._met_s >= MET_MS / 1_000
 
     @contextmanager
     def room_for(self, size_bytes: int) -> Iterator[None]:
@@ -142,7 +145,7 @@ class SharedRounds:
         """Round after round until nobody waits. One whose client has left is in the list until its own task runs again."""
         try:
             while not all(write.answer.done() for write in waiting):
-                await self._crowds.gather(key, waiting)
+                await self._crowds.gather(key, waiting, has_other_work=not self._is_calm())
                 try:
                     async with self._writer.slots.hold(key):
                         await self._share(key, waiting)

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from meshnode.base.company import MET_MS, CompanyWait
-from meshnode.base.crowds import PAUSES, Crowds
+from meshnode.base.crowds import PATIENCE, PAUSES, Crowds
 from tests.sim.virtual_time import run_virtual
 
 WAIT_MS = 60
@@ -33,7 +33,7 @@ class Place:
         self.wait = Busy()
         self.crowds = Crowds(self.wait, ENOUGH)
 
-    async def round(self, writers: int, *, apart_ms: int = 1) -> tuple[int, int]:
+    async def round(self, writers: int, *, apart_ms: int = 1, has_other_work: bool = False) -> tuple[int, int]:
         """Have writers come one after the other; how many the wait ended with, and after how many milliseconds."""
         loop, waiting = asyncio.get_running_loop(), []
         answer, is_begun = loop.create_future(), asyncio.Event()
@@ -46,7 +46,7 @@ class Place:
 
         tasks, began_s = [asyncio.create_task(write(number)) for number in range(writers)], loop.time()
         await is_begun.wait()
-        await self.crowds.gather("here", waiting)
+        await self.crowds.gather("here", waiting, has_other_work=has_other_work)
         found = len(waiting), round(1_000 * (loop.time() - began_s))
         await asyncio.sleep(writers * apart_ms / 1_000)
         answer.set_result(None)
@@ -95,6 +95,40 @@ def test_shorter_parts_end_a_wait_sooner_only_where_nobody_comes(writers: int, a
         return await place.round(writers, apart_ms=apart_ms)
 
     assert run_virtual(run()) == ending
+
+
+@pytest.mark.parametrize(
+    ("before", "has_other_work", "ending"),
+    [
+        ([2] * 5, True, (2, 40)),
+        ([2] * 5, False, (1, 4)),
+        ([2] * 4, True, (1, 4)),
+        ([2] * 6 + [1], True, (2, 40)),
+        ([1] * 20 + [2] * 5, True, (2, 40)),
+        ([1, 2] * 20, True, (1, 4)),
+        ([2] * 20 + [1] * 4 + [2], True, (1, 4)),
+    ],
+    ids=["regulars", "nothing else to do", "too few meetings", "one miss", "long alone", "by chance", "no longer"],
+)
+def test_regulars_are_waited_for_longer_beside_other_work(before: list, has_other_work: bool, ending: tuple) -> None:
+    async def run() -> tuple[int, int]:
+        place = Place()
+        place.crowds = Crowds(place.wait, ENOUGH, pause_ms_max=4)
+        for writers in before:
+            await place.round(writers)
+        return await place.round(2, apart_ms=40, has_other_work=has_other_work)
+
+    assert run_virtual(run()) == ending
+
+
+@pytest.mark.parametrize(("stays_busy", "wait_ms"), [(False, PATIENCE * PAUSE_MS), (True, PATIENCE * WAIT_MS)])
+def test_a_regular_that_has_gone_costs_two_longer_waits(stays_busy: bool, wait_ms: int) -> None:
+    async def run() -> list[tuple[int, int]]:
+        place = Place()
+        place.wait.stays_so = stays_busy
+        return [await place.round(writers, has_other_work=True) for writers in [2] * 9 + [1] * 3]
+
+    assert run_virtual(run())[-3:] == [(1, wait_ms), (1, wait_ms), (1, 0)]
 
 
 def test_a_node_that_stays_busy_waits_to_the_end() -> None:
