@@ -64,7 +64,8 @@ SETTLED_S: Final = 5.0
 def run_node(loaded: Loaded) -> int:
     """Run a node until `stop_signal`; the process's exit code. Raises InvalidRequest: as `with_absolute_paths`."""
     settings = LiveSettings(with_absolute_paths(loaded))
-    configure_logging(settings.config.log.level, file=settings.config.log.file)
+    logs = settings.config.log
+    configure_logging(logs.level, file=logs.file, file_bytes_max=logs.file_bytes_max)
     commit = find_commit()  # may run git, which the loop must not wait for
     return run_server(lambda: serve(settings, commit))
 

@@ -35,6 +35,7 @@ from meshnode.config import (
     CatalogSettings,
     Config,
     ListenSettings,
+    LogSettings,
     NodeSettings,
     PushSettings,
     TlsSettings,
@@ -49,6 +50,8 @@ from meshnode.presence import is_there
 PARTITION_COUNT: Final = 256
 """Fixed for a cluster's life; 256 spread repositories evenly over a few dozen nodes and cost 5 catalog pages."""
 REPLICATION_FACTOR: Final = 3
+LOCAL_LOG_BYTES_MAX: Final = 512 << 20
+"""The logs of `up` lie on the disk of the repositories, and nobody else rotates them."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -81,6 +84,7 @@ class ClusterBlueprint:
     is_plaintext_allowed: bool = False
     tls_path: str = ""
     """Directory with node.crt, node.key and ca.crt as each node sees it; "" means no TLS."""
+    log_bytes_max: int = LogSettings.file_bytes_max
 
 
 def plan_local_cluster(layout: Layout, *, node_count: int, base_port: int, catalog_url: str) -> ClusterBlueprint:
@@ -107,6 +111,7 @@ def plan_local_cluster(layout: Layout, *, node_count: int, base_port: int, catal
         is_create_on_push=True,
         anonymous_http="write",
         is_open_introspection=True,
+        log_bytes_max=LOCAL_LOG_BYTES_MAX,
     )
 
 
@@ -264,6 +269,7 @@ def _config_of(blueprint: ClusterBlueprint, node: NodeBlueprint) -> Config:
             anonymous_http=blueprint.anonymous_http, is_open_introspection=blueprint.is_open_introspection
         ),
         push=PushSettings(is_create_on_push=blueprint.is_create_on_push),
+        log=LogSettings(file_bytes_max=blueprint.log_bytes_max),
     )
 
 

@@ -7,7 +7,7 @@
     <data>/catalog.db            the sqlite catalog, unless another one is named
     <data>/.lock                 held while a command makes files or starts processes
     <data>/<node>/meshnode.toml  the node's settings         node.pem     its key, mode 0600
-    <data>/<node>/meshnode.pid   its process                 node.log     what it prints
+    <data>/<node>/meshnode.pid   its process                 node.log     what it prints; before that, node.log.1
 
 Rule: `cluster.json` is written before anything that cannot be made again from it, atomically, and its cluster id
 never changes; so a set-up that was interrupted is taken up where it stopped.

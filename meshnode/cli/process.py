@@ -228,11 +228,11 @@ def reap(pid: int, *, wait_ms: int = 0) -> int | None:
 
 
 def read_log_tail(log: Path, offset: int = 0) -> tuple[str, ...]:
-    """The last lines of a log, from `offset` on."""
+    """The last lines of a log, from `offset` on unless it was rotated since."""
     try:
         with log.open("rb") as file:
             size = file.seek(0, os.SEEK_END)
-            file.seek(max(offset, size - _LOG_TAIL_BYTES))
+            file.seek(max(offset if offset <= size else 0, size - _LOG_TAIL_BYTES))
             lines = file.read().decode(errors="replace").splitlines()
     except FileNotFoundError:
         return ()

@@ -79,6 +79,7 @@ RANGES: Final[dict[str, tuple[int, int]]] = {
     "backup.pause_ms": (0, 10_000),
     "backup.sample": (0, 10_000),
     "reads.avoid_ms": (0, 3_600_000),
+    "log.file_bytes_max": (0, 1 << 44),
 }
 """Lowest and highest value of every number; a test holds this against the dataclasses."""
 

@@ -324,6 +324,8 @@ class LogSettings:
     """debug, info, warning or error."""
     file: str = ""
     """Where JSON lines go; "" means standard error."""
+    file_bytes_max: int = 0
+    """Size at which that file, or one that standard error leads to, becomes NAME.1, in place of the last such; 0 means never."""
 
 
 @dataclass(frozen=True, kw_only=True)

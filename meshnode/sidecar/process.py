@@ -42,7 +42,7 @@ _LOG: Final = logger("meshnode.sidecar")
 
 def run_sidecar(config: Config, places: Places, cluster: ClusterAccess | None, on_ready: Callable[[], None]) -> int:
     """Run a sidecar until `stop_signal`; the process's exit code. `on_ready` is called when it serves."""
-    configure_logging(config.log.level, file=config.log.file)
+    configure_logging(config.log.level, file=config.log.file, file_bytes_max=config.log.file_bytes_max)
     commit = find_commit()  # may run git, which the loop must not wait for
     return run_server(lambda: _serve(config, places, cluster, commit, on_ready))
 

@@ -11,10 +11,12 @@ import select
 import stat
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Final
+
+from meshnode.telemetry.log_rotation import LogRotation
 
 WAITING_BYTES_MAX: Final = 16 << 20
 """Some 25,000 lines of the access log."""
@@ -27,14 +29,24 @@ FLUSH_S: Final = 2.0
 class LogWriter:
     """Takes lines for a descriptor, of which it keeps a copy until `close`.
 
-    `on_lost` is told the number of lines that will never be written; `tell_of_losses` gives a line that says so.
+    `on_lost` is told the number of lines that will never be written; `tell` gives the line of an event and its fields.
+    A regular file is rotated at `bytes_max`; 0: never.
     """
 
-    def __init__(self, fd: int, on_lost: Callable[[int], None], tell_of_losses: Callable[[int], bytes]) -> None:
+    def __init__(
+        self,
+        fd: int,
+        on_lost: Callable[[int], None],
+        tell: Callable[[str, Mapping[str, object]], bytes],
+        *,
+        bytes_max: int = 0,
+    ) -> None:
         self._fd = os.dup(fd)
         self._is_file = stat.S_ISREG(os.fstat(fd).st_mode)
         self._on_lost = on_lost
-        self._tell_of_losses = tell_of_losses
+        self._tell = tell
+        self._rotation = LogRotation(self._fd, bytes_max) if bytes_max and self._is_file else None
+        self._is_rotation_failing = False
         self._waiting: SimpleQueue[bytes | threading.Event | None] = SimpleQueue()
         # Of each pair those who log change the first and the thread the second, so they need no lock in common.
         self._bytes_given = self._bytes_done = 0
@@ -87,14 +99,34 @@ class LogWriter:
                 time.sleep(PAUSE_S)
 
     def _write_lines(self, lines: list[bytes]) -> bool:
-        if failed := self._write(b"".join(lines)):
-            self._lines_failed += failed
-            self._on_lost(failed)
+        data = b"".join(lines)
+        self._make_room(len(data))
+        if failed := self._write(data):
+            self._count_failed(failed)
         return not failed
+
+    def _make_room(self, size_bytes: int) -> None:
+        """Where that fails the file grows, and says so once."""
+        try:
+            is_new = self._rotation is not None and self._rotation.make_room(size_bytes)
+        except OSError as error:
+            if not self._is_rotation_failing:
+                self._is_rotation_failing = not self._write(self._tell("log_not_rotated", {"error": str(error)}))
+            return
+        self._is_rotation_failing = False
+        if is_new:
+            if self._rest.strip():
+                self._count_failed(1)
+            self._rest = b""
+
+    def _count_failed(self, lines: int) -> None:
+        self._lines_failed += lines
+        self._on_lost(lines)
 
     def _report_losses(self) -> None:
         lost = self._lines_refused + self._lines_failed
-        if lost > self._lines_told and not self._write(self._tell_of_losses(lost - self._lines_told)):
+        untold = lost - self._lines_told
+        if untold > 0 and not self._write(self._tell("log_lines_lost", {"lines": untold})):
             self._lines_told = lost
 
     def _write(self, lines: bytes) -> int:

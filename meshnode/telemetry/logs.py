@@ -179,11 +179,11 @@ class _Handler(logging.Handler):
     that were lost are counted, and reported as soon as one can be written again.
     """
 
-    def __init__(self, stream: IO[str]) -> None:
+    def __init__(self, stream: IO[str], bytes_max: int) -> None:
         super().__init__()
         self._out: LogWriter | _InMemory
         try:
-            self._out = LogWriter(stream.fileno(), _count_losses, _tell_of_losses)
+            self._out = LogWriter(stream.fileno(), _count_losses, _tell, bytes_max=bytes_max)
         except (OSError, ValueError, AttributeError):  # the last: a process that was started without standard error
             self._out = _InMemory(stream)
         self._is_open = True
@@ -229,7 +229,7 @@ class _InMemory:
     def put(self, line: bytes) -> None:
         self._stream.write(line.decode())
         if self._unreported:
-            self._stream.write(_tell_of_losses(self._unreported).decode())
+            self._stream.write(_tell("log_lines_lost", {"lines": self._unreported}).decode())
             self._unreported = 0
         self._stream.flush()
 
@@ -242,8 +242,9 @@ def _count_losses(lines: int) -> None:
     _SINK.lost += lines
 
 
-def _tell_of_losses(lines: int) -> bytes:
-    return _format(time.time(), "error", __name__, "log_lines_lost", {"lines": lines}).encode() + b"\n"
+def _tell(event: str, fields: Mapping[str, object]) -> bytes:
+    """The line of what went wrong with the log itself."""
+    return _format(time.time(), "error", __name__, event, fields).encode() + b"\n"
 
 
 class _Sink:
@@ -261,19 +262,21 @@ def lines_lost() -> int:
     return _SINK.lost
 
 
-def configure_logging(level: str, *, file: str = "", stream: IO[str] | None = None) -> logging.Handler:
+def configure_logging(
+    level: str, *, file: str = "", stream: IO[str] | None = None, file_bytes_max: int = 0
+) -> logging.Handler:
     """Send everything this process logs to `file`, else `stream`, else standard error, as JSON lines.
 
     Calling it again replaces what it set before. Lines that still wait are written at exit, or by `close_logging`.
-    The file is opened for appending and may be rotated by copy-and-truncate.
+    The file is opened for appending and may be rotated by copy-and-truncate; or here, at `file_bytes_max` unless that is 0.
     """
     if file:
         path = Path(file)
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("a", encoding="utf-8") as opened:
-            handler = _Handler(opened)
+            handler = _Handler(opened, file_bytes_max)
     else:
-        handler = _Handler(stream or sys.stderr)
+        handler = _Handler(stream or sys.stderr, file_bytes_max)
     handler.setFormatter(JsonFormatter())
     close_logging()
     root = logging.getLogger()

@@ -48,7 +48,7 @@ def measure(bench: Bench) -> None:
     """Each figure with few, with many, and with very many repositories."""
     for count in COUNTS_QUICK if bench.is_quick else COUNTS:
         data = bench.work / f"many-{count}"
-        with running_cluster(data) as cluster:
+        with running_cluster(data, environment={"MESHNODE_LOG__FILE_BYTES_MAX": "0"}) as cluster:  # rows read the logs
             _Measured(bench, cluster, count).run()
 
 

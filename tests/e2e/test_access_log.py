@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.e2e.cluster import Cluster, git, running_cluster
+from tests.e2e.raw import send
 from tests.e2e.waiting import wait_until
 from tests.unit.telemetry.test_access import FIELDS
 
@@ -104,3 +106,28 @@ def test_a_read_a_write_and_a_refusal_by_rpc(cluster: Cluster, outsider: int) ->
     git("ls-remote", cluster.url(member, "team/nowhere"), check=False)
     unfound = last(cluster, member, lambda line: line["server"] == "http" and line["repository"] == "team/nowhere")
     assert (unfound["outcome"], unfound["http_status"], unfound["level"]) == ("NOT_FOUND", 404, "warning")
+
+
+def test_a_node_rotates_the_log_that_up_gave_it(tmp_path):
+    bytes_max = 4_000
+    with running_cluster(
+        tmp_path / "mesh", nodes=1, environment={"MESHNODE_LOG__FILE_BYTES_MAX": str(bytes_max)}
+    ) as one:
+        log = one.node_path(1) / "node.log"
+        for number in range(30):
+            send(one.http_port(1), "GET", f"/team/absent-{number}.git/info/refs?service=git-upload-pack")
+            wait_until(lambda name=f"absent-{number}": name in newest_lines(log), what="the request has its line")
+        one.down()
+    kept = [log.with_name("node.log.1").read_text(), log.read_text()]
+    assert max(map(len, kept)) <= bytes_max
+    names = [line["repository"] for line in map(json.loads, "".join(kept).splitlines()) if "http_status" in line]
+    assert 3 < len(names) < 30
+    assert names == [f"team/absent-{number}" for number in range(30 - len(names), 30)]
+
+
+def newest_lines(log):
+    text = ""
+    for path in (log.with_name("node.log.1"), log):
+        with suppress(FileNotFoundError):  # before the first rotation, or amid one
+            text += path.read_text()
+    return text

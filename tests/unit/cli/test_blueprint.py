@@ -50,6 +50,7 @@ def test_up_makes_keys_settings_and_cluster_file(layout: Layout) -> None:
         assert config.push.is_create_on_push
         assert config.auth.anonymous_http == "write"
         assert config.auth.is_open_introspection
+        assert config.log.file_bytes_max == 512 << 20
         assert entry.public_keys == (load_private_key(layout.key_file(entry.node)).public_pem,)
     assert operator_of(layout).role is Role.ADMINISTRATOR
     for path in (layout.operator_key, *(layout.key_file(entry.node) for entry in cluster.nodes)):

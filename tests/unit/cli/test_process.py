@@ -204,5 +204,7 @@ def test_the_tail_of_a_log_is_what_this_start_printed(tmp_path: Path) -> None:
     assert read_log_tail(log, offset)[-1] == "line 39"
     assert len(read_log_tail(log, offset)) == 8
     assert read_log_tail(log, log.stat().st_size) == ()
+    log.write_text("rotated\n")
+    assert read_log_tail(log, offset) == ("rotated",)
     log.write_bytes(b"x" * 100_000 + b"\xff\n")
     assert len(read_log_tail(log)[0]) <= 8_192

@@ -24,8 +24,12 @@ def patient(monkeypatch):
     monkeypatch.setattr(log_writer, "FLUSH_S", 300.0)
 
 
-def writer_for(fd, lost):
-    return LogWriter(fd, lost.append, lambda lines: b"%d lost\n" % lines)
+def tell(event, fields):
+    return b"%d lost\n" % fields["lines"] if event == "log_lines_lost" else f"{event}\n".encode()
+
+
+def writer_for(fd, lost, **options):
+    return LogWriter(fd, lost.append, tell, **options)
 
 
 @contextmanager
