@@ -1,6 +1,7 @@
 """Says how hard git looks for deltas when it combines a replica's packs: as hard as that pays.
 
     the last search paid                          each object is tried against four others
+    else, a flood like one that did not shrink    no search; each fourth time as below
     else, a flood                                 a sample is searched: the same where that shrinks, else no search at all
     else, the last search saved next to nothing   against one other, which shows when that changes
 
@@ -31,6 +32,10 @@ FLOOD_OBJECTS: Final = 8_000
 """What some seconds of pushes by dozens of writers leave; a search takes a third of a second from here on."""
 SAMPLE_PACKS: Final = 4
 """Of a flood. The more there are beside them, the less chance an object has to meet its like, and the less is asked."""
+UNTRIED_MAX: Final = 3
+"""Combinations in a row that go by an earlier sample, which takes half as long as all the rest of one."""
+ALIKE_PART: Final = 20
+"""Floods are alike whose objects differ by a twentieth in length at most: other writers seldom come so close."""
 REPLICAS_MAX: Final = 1_000
 
 Trial = Callable[[Sequence[PackFacts], int], Awaitable[int]]
@@ -42,6 +47,8 @@ class DeltaSearch:
 
     def __init__(self) -> None:
         self._has_paid: LruCache[ReplicaKey, bool] = LruCache(REPLICAS_MAX)
+        self._in_vain: LruCache[ReplicaKey, tuple[float, int]] = LruCache(REPLICAS_MAX)
+        """Of a flood whose sample did not shrink, the bytes for each object; and how many combinations may still go by that."""
 
     async def window(self, key: ReplicaKey, packs: Sequence[PackFacts], trial: Trial) -> int:
         """Give `--window` of `git pack-objects` for these packs; 0 searches nothing."""
@@ -50,10 +57,17 @@ class DeltaSearch:
             return WINDOW_LEAN if has_paid is False else WINDOW
         large = WAITING_FACTOR * median_low(pack.size_bytes for pack in packs)
         pushed = [pack for pack in packs if pack.size_bytes <= large]
+        length = size_of(pushed) / sum(pack.objects for pack in pushed)
+        tried_length, left = self._in_vain.get(key) or (0, 0)
+        if left and abs(length - tried_length) * ALIKE_PART <= tried_length:
+            self._in_vain.put(key, (tried_length, left - 1))
+            return 0
         part = len(pushed) // SAMPLE_PACKS
         sample = pushed[::part][:SAMPLE_PACKS]
         saved_bytes = size_of(sample) - await trial(sample, WINDOW_LEAN)
-        return WINDOW if saved_bytes * SAVED_PART * part >= size_of(sample) else 0
+        has_shrunk = saved_bytes * SAVED_PART * part >= size_of(sample)
+        self._in_vain.put(key, (length, 0 if has_shrunk else UNTRIED_MAX))
+        return WINDOW if has_shrunk else 0
 
     def note(self, key: ReplicaKey, packs: Sequence[PackFacts], made_bytes: int) -> None:
         """Learn from the size of the pack that `packs` became."""

@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from meshnode.core.upkeep import PackFacts, size_of
-from meshnode.git.replica.delta_search import FLOOD_OBJECTS, PACKS_MIN, SAMPLE_PACKS, WINDOW, WINDOW_LEAN, DeltaSearch
+from meshnode.git.replica.delta_search import (
+    FLOOD_OBJECTS,
+    PACKS_MIN,
+    SAMPLE_PACKS,
+    UNTRIED_MAX,
+    WINDOW,
+    WINDOW_LEAN,
+    DeltaSearch,
+)
 from tests.contract.replica_fixtures import KEY
 
 PUSHED = [PackFacts(f"pack-{number}", 100, size_bytes=10_000) for number in range(PACKS_MIN)]
@@ -55,15 +65,29 @@ async def windows(*combinations: tuple[list[PackFacts], float]) -> list[tuple[bo
 
 
 async def test_a_flood_is_searched_where_a_sample_shrinks_and_the_next_one_without_a_sample() -> None:
-    vain, paying = (FLOOD, 0.01), (FLOOD, 0.5)
-    assert await windows(vain, ([OLD, *FLOOD], 0), paying, paying, vain, vain) == [
-        (True, 0),
+    vain, paying = (FLOOD, 0.01), (flood_of(20_000), 0.5)
+    assert await windows(([OLD, *FLOOD], 0), paying, paying, vain, vain) == [
         (True, 0),
         (True, WINDOW),
         (False, WINDOW),
         (False, WINDOW),
         (True, 0),
     ]
+
+
+def flood_of(size_bytes):
+    return [replace(pack, size_bytes=size_bytes) for pack in FLOOD]
+
+
+async def test_floods_like_one_that_did_not_shrink_go_without_a_sample_but_not_for_ever() -> None:
+    alike = [([OLD, *flood_of(10_400)], 0.5)] * (UNTRIED_MAX + 1)
+    assert await windows((FLOOD, 0), *alike) == [(True, 0), *[(False, 0)] * UNTRIED_MAX, (True, WINDOW)]
+
+
+@pytest.mark.parametrize("size_bytes", [9_400, 10_600])
+async def test_a_flood_of_other_objects_is_tried_at_once_also_where_it_drifts_there(size_bytes: int) -> None:
+    halfway, other = flood_of((10_000 + size_bytes) // 2), flood_of(size_bytes)
+    assert await windows((FLOOD, 0), (halfway, 0), (other, 0.5)) == [(True, 0), (False, 0), (True, WINDOW)]
 
 
 async def test_less_is_asked_of_a_sample_of_more_packs() -> None:
