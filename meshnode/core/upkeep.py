@@ -41,6 +41,8 @@ BESIDE_FACTOR: Final = 4
 """A combination may begin beside another of the same replica that has so many times its bytes: it is over sooner."""
 GRAPH_OBJECTS: Final = 20_000
 """A history of some thousand commits. To tell how two of 60,000 are related git takes 0.4 s, and 0.02 s with a commit graph."""
+GRAPH_FLOOD_FACTOR: Final = 4
+"""So many times as much may come while a flood lasts: for fewer commits, most of the work is to read and merge what the graph has."""
 AT_REST_OBJECTS: Final = 10_000
 """Objects beside the largest pack that cost each clone a sixth of a second."""
 AT_REST_FACTOR: Final = 16
@@ -122,9 +124,10 @@ def may_run_beside(chosen: Sequence[PackFacts], running: Collection[int]) -> boo
     return size_of(chosen) * BESIDE_FACTOR <= min(running, default=size_of(chosen) * BESIDE_FACTOR)
 
 
-def is_graph_due(packs: Sequence[PackFacts]) -> bool:
+def is_graph_due(packs: Sequence[PackFacts], *, is_flooded: bool = False) -> bool:
     """Whether so much came since the commit graph was written that git takes long to walk through it."""
-    return sum(pack.objects for pack in packs if pack.is_after_graph) >= GRAPH_OBJECTS
+    objects = sum(pack.objects for pack in packs if pack.is_after_graph)
+    return objects >= GRAPH_OBJECTS * (GRAPH_FLOOD_FACTOR if is_flooded else 1)
 
 
 def size_of(packs: Sequence[PackFacts]) -> int:

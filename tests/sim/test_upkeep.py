@@ -13,7 +13,7 @@ from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import CatalogCall
 from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
-from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_OBJECTS, HEAVY_BYTES, PackFacts, size_of
+from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_FLOOD_FACTOR, GRAPH_OBJECTS, HEAVY_BYTES, PackFacts, size_of
 from meshnode.engine.ground.activity import BUSY_WRITES
 from meshnode.engine.replica.upkeeper import ASKED_WAIT_MS, AT_REST_BUSY_MS, AT_REST_MS, BUSY_FACTOR, TURN_MS
 from meshnode.git.memory.store import MemoryReplicaStore
@@ -164,6 +164,31 @@ def test_a_long_history_that_comes_at_once_has_a_commit_graph_soon() -> None:
             assert packs["n1"].graphs == graphs
 
     play(story, count=1)
+
+
+def test_a_flood_has_fewer_commit_graphs_and_one_when_it_is_over() -> None:
+    """Each combination was followed by one."""
+
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper, key, own = cluster.engine("n1").upkeeper, await key_of(cluster), packs["n1"]
+        own.took_ms, size = 10, GRAPH_OBJECTS // 50
+
+        async def flood(count: int) -> None:
+            for _ in range(count):
+                upkeeper.activity.note_write(BUSY_WRITES)
+                own.add(size)
+                upkeeper.note_pack(key)
+                await cluster.clock.sleep(50)
+
+        await flood(50 * GRAPH_FLOOD_FACTOR - 1)
+        assert own.combined >= 3
+        assert own.graphs == 0
+        await flood(100)
+        assert own.graphs == 1
+        await cluster.clock.sleep(3 * AT_REST_MS)
+        assert own.graphs == 2
+
+    play(story, count=0)
 
 
 def test_looks_beside_a_large_combination_lead_to_one_commit_graph_after_it() -> None:

@@ -278,7 +278,7 @@ class Upkeeper:
         await self.replicas.ready(key)
         packs = await self.upkeep.packs(key)
         self._seen.put(key, len(packs))
-        if is_graph_due(packs):
+        if is_graph_due(packs, is_flooded=key in self._flooded and self.activity.is_busy()):  # a look at rest follows
             self._since_graph.put(key, GRAPH_PACKS)
         running = self._busy.get(key, [])
         taken = {pack.name for chosen in running for pack in chosen}
