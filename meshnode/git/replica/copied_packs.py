@@ -14,11 +14,13 @@ from itertools import chain
 from pathlib import Path
 from typing import Final
 
+from meshnode.base.errors import Corrupt
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import write_file
-from meshnode.git.replica.journal import HASH_BYTES
-from meshnode.git.replica.pack_format import HASHES, Placed, checksum_of, format_header, format_index
-from meshnode.git.replica.packs import PACK_HEADER_BYTES, open_pack_of
+from meshnode.git.disk.file_bytes import FileBytes
+from meshnode.git.disk.files import read_file, write_file
+from meshnode.git.replica.merged_index import MergedIndex
+from meshnode.git.replica.pack_format import HASHES, end_index, format_header
+from meshnode.git.replica.packs import PACK_HEADER_BYTES
 
 OBJECTS_MAX: Final = 100_000
 """Their places are held in memory, some 200 bytes each."""
@@ -28,63 +30,42 @@ _PIECE_BYTES: Final = 1 << 20
 _MODE: Final = 0o444
 
 
-class _Odd(Exception):
-    """Not what is copied here."""
-
-
 def copy_packs(directory: Path, names: Sequence[str], place: Path, object_format: str) -> str:
     """Write packs of a directory, within the limits above, as one into `place`, with durable bytes; its name.
 
     "" where git must do it: two have an object in common, or a file is not what its checksum says. Something may be left in `place` then.
     """
-    draft = place / "copy"
+    draft, merged, shift = place / "copy", MergedIndex(object_format), 0
+    sources: list[Iterator[bytes]] = []
     try:
-        places, trailers = _read_indexes(directory, names, object_format)
-        pieces = (_entries(directory / f"{name}.pack", trailers[name], object_format) for name in names)
-        trailer = _write(draft, chain([format_header(len(places))], *pieces), object_format)
-    except _Odd:
+        for name in names:
+            size = os.stat(path := f"{directory}/{name}.pack").st_size
+            trailer = merged.add(read_file(f"{directory}/{name}.idx") or b"", shift)
+            sources.append(_entries(path, size, trailer, object_format))
+            shift += size - PACK_HEADER_BYTES - len(trailer)
+            if not 0 <= shift <= BYTES_MAX:
+                return ""
+        if (tables := merged.tables()) is None:
+            return ""
+        trailer = _write(draft, chain([format_header(merged.count)], *sources), object_format)
+    except Corrupt:
         return ""
     made = f"pack-{trailer.hex()}"
     durable.rename(draft, place / f"{made}.pack")
-    write_file(place / f"{made}.idx", format_index(places, trailer, object_format), mode=_MODE)
+    write_file(place / f"{made}.idx", end_index(tables, trailer, object_format), mode=_MODE)
     return made
 
 
-def _read_indexes(directory: Path, names: Sequence[str], object_format: str) -> tuple[list[Placed], dict[str, bytes]]:
-    """Where the objects come to lie, by their ids; and the checksum that each pack has to end with."""
-    length, shift, trailers = HASH_BYTES[object_format], 0, {}
-    by_first: list[dict[bytes, Placed]] = [{} for _ in range(256)]  # no other thread runs during a sort
-    count = 0
-    for name in names:
-        index = (directory / f"{name}.idx").read_bytes()
-        if checksum_of(object_format, index[:-length]) != index[-length:]:
-            raise _Odd
-        trailers[name] = index[-2 * length : -length]
-        with open_pack_of(b"", index, length) as pack:
-            count += pack.count
-            starts = pack.starts()
-            if max(starts, default=0) >= BYTES_MAX:  # or the number of a long offset
-                raise _Odd
-            for oid, checksum, start in zip(pack.names(), pack.checksums(), starts, strict=True):
-                by_first[oid[0]][oid] = oid, checksum, start + shift
-        shift += (directory / f"{name}.pack").stat().st_size - PACK_HEADER_BYTES - length
-    places = [some[oid] for some in by_first for oid in sorted(some)]
-    if len(places) != count:
-        raise _Odd
-    return places, trailers
-
-
-def _entries(path: Path, trailer: bytes, object_format: str) -> Iterator[bytes]:
-    """All between a pack's header and its checksum, in pieces."""
-    with path.open("rb") as file:
-        digest = HASHES[object_format](file.read(PACK_HEADER_BYTES), usedforsecurity=False)
-        end = os.fstat(file.fileno()).st_size - len(trailer)
-        for at in range(PACK_HEADER_BYTES, end, _PIECE_BYTES):
-            piece = file.read(min(_PIECE_BYTES, end - at))
+def _entries(path: str, size: int, trailer: bytes, object_format: str) -> Iterator[bytes]:
+    """All between a pack's header and its checksum, in pieces. Raises Corrupt."""
+    digest, end = HASHES[object_format](usedforsecurity=False), size - len(trailer)
+    with FileBytes(path) as file:
+        for at in range(0, end, _PIECE_BYTES):
+            piece = file[at : min(at + _PIECE_BYTES, end)]
             digest.update(piece)
-            yield piece
-        if not digest.digest() == file.read() == trailer:
-            raise _Odd
+            yield piece if at else piece[PACK_HEADER_BYTES:]
+        if not digest.digest() == file[max(end, 0) : size] == trailer:
+            raise Corrupt("pack is not what its checksum says")
 
 
 def _write(path: Path, pieces: Iterator[bytes], object_format: str) -> bytes:

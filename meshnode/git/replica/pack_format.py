@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import struct
+from collections.abc import Sequence
 from itertools import accumulate
 from typing import Final
 
@@ -45,16 +46,19 @@ def format_header(objects: int) -> bytes:
 def format_index(places: list[Placed], trailer: bytes, object_format: str) -> bytes:
     """The index of a pack below 2 GiB that ends with `trailer`; `places` are in the order of their ids."""
     names, checksums, offsets = zip(*places, strict=True) if places else ((), (), ())
+    numbers = struct.pack(f">{2 * len(places)}I", *checksums, *offsets)
+    return end_index(format_tables(names, numbers), trailer, object_format)
+
+
+def format_tables(names: Sequence[bytes], numbers: bytes) -> bytes:
+    """An index but for its end, of raw ids in order and their `numbers`: all checksums, then all offsets."""
     counts = [0] * 256
     for name in names:
         counts[name[0]] += 1
-    body = b"".join(
-        (
-            b"\377tOc\0\0\0\2",
-            _FANOUT.pack(*accumulate(counts)),
-            *names,
-            struct.pack(f">{2 * len(places)}I", *checksums, *offsets),
-            trailer,
-        )
-    )
+    return b"".join((b"\377tOc\0\0\0\2", _FANOUT.pack(*accumulate(counts)), *names, numbers))
+
+
+def end_index(tables: bytes, trailer: bytes, object_format: str) -> bytes:
+    """The whole index of the pack that ends with `trailer`."""
+    body = tables + trailer
     return body + checksum_of(object_format, body)
