@@ -102,13 +102,13 @@ def _out_of_progression(
 
 
 def plan_at_rest(packs: Sequence[PackFacts]) -> tuple[PackFacts, ...]:
-    """All packs, where clones gain from having one that is not too much work; else as `plan_heavy`."""
+    """All packs, where clones gain from having one that is not too much work; else none."""
     loose = tuple(pack for pack in packs if not pack.is_kept)
     largest = max((pack.objects for pack in loose), default=0)
     others = sum(pack.objects for pack in loose) - largest
     if others >= max(AT_REST_OBJECTS, largest // AT_REST_FACTOR) and size_of(loose) <= AT_REST_BYTES_MAX:
         return loose
-    return plan_heavy(loose)
+    return ()
 
 
 def plan_heavy(packs: Sequence[PackFacts]) -> tuple[PackFacts, ...]:

@@ -15,7 +15,15 @@ from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_FLOOD_FACTOR, GRAPH_OBJECTS, HEAVY_BYTES, PackFacts, size_of
 from meshnode.engine.ground.activity import BUSY_WRITES
-from meshnode.engine.replica.upkeeper import ASKED_WAIT_MS, AT_REST_BUSY_MS, AT_REST_MS, BUSY_FACTOR, TURN_MS
+from meshnode.engine.replica.upkeeper import (
+    ASKED_WAIT_MS,
+    AT_REST_BUSY_MS,
+    AT_REST_MS,
+    BUSY_FACTOR,
+    SPARED_FACTOR,
+    SPARED_MAX_MS,
+    TURN_MS,
+)
 from meshnode.git.memory.store import MemoryReplicaStore
 from meshnode.ports import Trouble, UpkeepReport
 from tests.sim.memory_cluster import MemoryCluster
@@ -435,6 +443,74 @@ def test_every_replica_gets_its_one_pack_however_long_the_others_have_the_turn(t
             assert sum(one.running for one in packs.values()) <= 1
         assert [one.count for one in packs.values()] == [1, 1, 1]
         assert not any(cluster.engine(node).upkeeper.site.supervisor.count("upkeep-at-rest") for node in packs)
+
+    play(story, count=0)
+
+
+async def burst(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+    """Enough for one pack of all, then a pause that counts as rest."""
+    await push(cluster, packs, each_ms=20, for_ms=1_000, size=AT_REST_OBJECTS // 25)
+    await cluster.clock.sleep(3 * AT_REST_MS)
+
+
+def test_bursts_with_short_pauses_have_all_packs_made_one_for_a_part_of_the_time_and_after_the_last() -> None:
+    """Each pause had the whole repository packed anew, which took as much of the processors as the pushes."""
+
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        one, whole_ms, times = packs["n1"], 3_000, 0
+        one.took_ms = 10
+        one.add(20 * AT_REST_OBJECTS)
+        one.bytes_per_ms = size_of(list(one.there.values())) // whole_ms
+        began_ms = cluster.clock.monotonic_ms()
+        for _ in range(20):
+            largest = max(one.there.values(), key=lambda pack: pack.objects)
+            await burst(cluster, {"n1": one})
+            times += largest.name not in one.there
+        assert 2 <= times <= 1 + (cluster.clock.monotonic_ms() - began_ms) // (SPARED_FACTOR * whole_ms)
+        assert one.count > 1
+        await cluster.clock.sleep(4 * SPARED_FACTOR * whole_ms)
+        assert one.count == 1
+
+    play(story, count=0)
+
+
+def test_a_flood_that_began_while_all_packs_were_made_one_has_that_again_ten_minutes_later_at_most() -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        one = packs["n1"]
+        one.took_ms = 100
+        one.add(20 * AT_REST_OBJECTS)
+        one.bytes_per_ms = size_of(list(one.there.values())) // (SPARED_MAX_MS // 2)
+        await burst(cluster, {"n1": one})
+        await cluster.clock.sleep(SPARED_MAX_MS * 2 // 5)
+        assert one.running
+        one.add(AT_REST_OBJECTS)  # with it, the burst becomes one pack beside the large one, and sooner
+        await burst(cluster, {"n1": one})
+        await cluster.clock.sleep(SPARED_MAX_MS)
+        assert one.count > 1
+        assert not one.running
+        await cluster.clock.sleep(SPARED_MAX_MS * 3 // 2)
+        assert one.count == 1
+
+    play(story, count=0)
+
+
+def test_heavy_packs_and_who_asks_do_not_wait_for_that() -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        one = packs["n1"]
+        one.took_ms = 100
+        one.add(20 * AT_REST_OBJECTS)
+        one.bytes_per_ms = size_of(list(one.there.values())) // 50_000
+        await burst(cluster, {"n1": one})
+        await cluster.clock.sleep(70_000)
+        assert one.count == 1
+        one.object_bytes = HEAVY_BYTES // 8
+        await push(cluster, {"n1": one}, each_ms=100, for_ms=500, size=4)
+        await cluster.clock.sleep(cluster.engine("n1").upkeeper.settings.interval_ms + 10_000)
+        assert one.count == 2
+        one.object_bytes = 1
+        one.add(20 * AT_REST_OBJECTS)
+        await cluster.engine("n1").upkeeper.optimise(await key_of(cluster))
+        assert one.count == 1
 
     play(story, count=0)
 

@@ -4,6 +4,7 @@
     a node that is busy with writes lets twice as many come, and looks when the burst is over
     the first pack since the start, or one with everything there is: look, as nobody knows what is there
     packs were combined or are heavy, and then none came for a moment (on a busy node, a minute): look whether one is to be made of them
+    all were made one: not again for ten times as long as that took; a rest that came meanwhile is made up for then
     every `upkeep.interval_ms`: look at replicas that were written to since the last look, or where it led to nothing
     after a start, and once a day: look at all of them; what came before this node started was not counted
     each look ends with the references: where many have a file each, they are packed
@@ -77,6 +78,9 @@ AT_REST_BUSY_MS: Final = 60_000
 """The same while the node is busy with writes to others: what is done at rest is for clones, and would take from those."""
 AT_REST_PASSES: Final = (1, 4, 16, 64, 256, 1_024)
 """After so many times `upkeep.interval_ms` a look at rest that led to nothing is made again: it may fail late, and each time."""
+SPARED_FACTOR: Final = 10
+"""After all packs were made one at rest, a replica is spared that for so many times as long: a flood in bursts has many rests."""
+SPARED_MAX_MS: Final = 600_000
 GRAPH_PACKS: Final = 240
 """Packs that are combined before the commit graph is written again: git reads what it does not hold from the objects."""
 
@@ -111,6 +115,8 @@ class Upkeeper:
     """Replicas whose commit graph waits for a place; it will hold what comes meanwhile too."""
     _flooded: dict[ReplicaKey, bool] = field(default_factory=dict, init=False)
     """Replicas whose rest is waited for, and whether a pack has come since that was asked last."""
+    _spared: dict[ReplicaKey, bool] = field(default_factory=dict, init=False)
+    """Replicas whose packs were all made one at rest a short time ago, and whether that is due again."""
 
     def __post_init__(self) -> None:
         self._heavy = QueuedSemaphore(
@@ -216,6 +222,15 @@ class Upkeeper:
             self._flooded[key] = True
             self.site.supervisor.spawn("upkeep-at-rest", then_keep_up())
 
+    def _spare(self, key: ReplicaKey, took_ms: int) -> None:
+        async def then_look_again() -> None:
+            await self.site.clock.sleep(min(SPARED_FACTOR * took_ms, SPARED_MAX_MS))
+            if self._spared.pop(key) and self.settings.interval_ms:
+                self._await_rest(key)
+
+        self._spared[key] = False
+        self.site.supervisor.spawn("upkeep-spared", then_look_again())
+
     async def _keep_up(self, key: ReplicaKey, *, is_at_rest: bool = False) -> None:
         """Combine what is due of one replica; where another replica has the turn, a moment later."""
         self._postponed.add(key)
@@ -283,7 +298,10 @@ class Upkeeper:
         running = self._busy.get(key, [])
         taken = {pack.name for chosen in running for pack in chosen}
         free = [pack for pack in packs if pack.name not in taken]
-        chosen = (plan_at_rest(free) if is_at_rest else ()) or plan_combination(free, packs_min)
+        whole = plan_at_rest(free) if is_at_rest else ()
+        if whole and key in self._spared:
+            self._spared[key], whole = True, ()
+        chosen = whole or (plan_heavy(free) if is_at_rest else ()) or plan_combination(free, packs_min)
         if not chosen and may_hurry and plan_heavy(free):
             self._await_rest(key)
         if not chosen or not may_run_beside(chosen, [size_of(one) for one in running]):
@@ -291,6 +309,7 @@ class Upkeeper:
         self._busy.setdefault(key, []).append(chosen)
         try:
             async with self._light if size_of(chosen) <= LIGHT_BYTES else self._heavy:
+                began_ms = self.site.clock.monotonic_ms()
                 if running or (may_hurry and is_urgent(len(packs), packs_min)):
                     report = await self.upkeep.combine(key, chosen, is_urgent=True)
                 else:
@@ -300,6 +319,8 @@ class Upkeeper:
             self._busy[key].remove(chosen)
             if not self._busy[key]:
                 del self._busy[key]
+        if whole and not taken and report.removed:
+            self._spare(key, self.site.clock.monotonic_ms() - began_ms)
         if report.doubt:
             self.on_doubt(key, report.doubt)
         self._seen.put(key, report.packs_after)

@@ -44,7 +44,7 @@ def test_at_rest_all_become_one_where_much_lies_beside_the_largest_and_that_is_n
 
 def heavy(*sizes_kb: int) -> list[int]:
     given = [PackFacts(f"pack-{number:03d}", 5, size_bytes=size << 10) for number, size in enumerate(sizes_kb)]
-    return [pack.size_bytes >> 10 for pack in plan_at_rest(given)]
+    return [pack.size_bytes >> 10 for pack in plan_heavy(given)]
 
 
 def test_at_rest_packs_of_few_objects_are_combined_for_their_bytes() -> None:
