@@ -222,9 +222,9 @@ class Upkeeper:
             self._flooded[key] = True
             self.site.supervisor.spawn("upkeep-at-rest", then_keep_up())
 
-    def _spare(self, key: ReplicaKey, took_ms: int) -> None:
+    def _spare(self, key: ReplicaKey, began_ms: int) -> None:
         async def then_look_again() -> None:
-            await self.site.clock.sleep(min(SPARED_FACTOR * took_ms, SPARED_MAX_MS))
+            await rest(self.site.clock, SPARED_FACTOR, since_ms=began_ms, most_ms=SPARED_MAX_MS)
             if self._spared.pop(key) and self.settings.interval_ms:
                 self._await_rest(key)
 
@@ -320,7 +320,7 @@ class Upkeeper:
             if not self._busy[key]:
                 del self._busy[key]
         if whole and not taken and report.removed:
-            self._spare(key, self.site.clock.monotonic_ms() - began_ms)
+            self._spare(key, began_ms)
         if report.doubt:
             self.on_doubt(key, report.doubt)
         self._seen.put(key, report.packs_after)
