@@ -19,6 +19,7 @@ from meshnode.engine.replica.upkeeper import (
     ASKED_WAIT_MS,
     AT_REST_BUSY_MS,
     AT_REST_MS,
+    AT_REST_PASSES,
     BUSY_FACTOR,
     SPARED_FACTOR,
     SPARED_MAX_MS,
@@ -50,6 +51,9 @@ class Packs:
         """With it, large packs take longer."""
         self.running = 0
         self.doubt = ""
+        self.failure: MeshError | None = None
+        """What ends a combination of the first pack, when all its work is done."""
+        self.failed = 0
 
     @property
     def count(self) -> int:
@@ -73,6 +77,9 @@ class Packs:
         self.running += 1
         await self.clock.sleep(self.took_ms + (size_of(packs) // self.bytes_per_ms if self.bytes_per_ms else 0))
         self.running -= 1
+        if self.failure and any(pack.name == "pack-000001" for pack in packs):
+            self.failed += 1
+            raise self.failure
         for pack in packs:
             del self.there[pack.name]  # none is combined twice
         self.add(sum(pack.objects for pack in packs))
@@ -489,6 +496,100 @@ def test_a_flood_that_began_while_all_packs_were_made_one_has_that_again_ten_min
         assert one.count > 1
         assert not one.running
         await cluster.clock.sleep(SPARED_MAX_MS * 3 // 2)
+        assert one.count == 1
+
+    play(story, count=0)
+
+
+LATE_MS = 3_000
+failing_late = pytest.mark.parametrize(
+    "failure", [MeshError("git was killed"), Overloaded("the disk is full")], ids=str
+)
+
+
+def fail_late(cluster: MemoryCluster, one: Packs, failure: MeshError) -> None:
+    upkeeper = cluster.engine("n1").upkeeper
+    upkeeper.settings = replace(upkeeper.settings, interval_ms=2 * SPARED_FACTOR * LATE_MS)
+    one.took_ms = 10
+    one.add(20 * AT_REST_OBJECTS)
+    one.bytes_per_ms = size_of(list(one.there.values())) // LATE_MS
+    one.failure = failure
+
+
+@failing_late
+def test_a_pack_of_all_that_fails_late_is_not_tried_in_each_pause_and_made_when_it_can_be(failure: MeshError) -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        one = packs["n1"]
+        fail_late(cluster, one, failure)
+        began_ms = cluster.clock.monotonic_ms()
+        for _ in range(12):
+            await burst(cluster, {"n1": one})
+        assert 2 <= one.failed <= 1 + (cluster.clock.monotonic_ms() - began_ms) // (SPARED_FACTOR * LATE_MS)
+        assert one.count < 2 * cluster.engine("n1").upkeeper.settings.packs_min
+        one.failure = None
+        await cluster.clock.sleep(AT_REST_PASSES[2] * cluster.engine("n1").upkeeper.settings.interval_ms)
+        assert one.count == 1
+
+    play(story, count=0)
+
+
+@failing_late
+def test_where_a_large_combination_fails_in_a_flood_the_other_packs_become_few(
+    failure: MeshError,
+) -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        one, upkeeper = packs["n1"], cluster.engine("n1").upkeeper
+        fail_late(cluster, one, failure)
+        for _ in range(20):  # of about its size, so that the first pack does not wait
+            one.add(10 * AT_REST_OBJECTS)
+        one.bytes_per_ms = size_of(list(one.there.values())) // LATE_MS
+        most = await push(cluster, {"n1": one}, each_ms=100, for_ms=4 * SPARED_FACTOR * LATE_MS)
+        assert one.failed == 1
+        assert most <= 3 * upkeeper.settings.packs_min
+        assert one.count <= upkeeper.settings.packs_min
+
+    play(story, count=0)
+
+
+def test_who_asks_has_what_failed_tried_again_at_once() -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        one = packs["n1"]
+        fail_late(cluster, one, MeshError("git was killed"))
+        await burst(cluster, {"n1": one})
+        await cluster.clock.sleep(2 * LATE_MS)
+        assert one.failed == 1
+        one.failure = None
+        one.add(12 * AT_REST_OBJECTS)
+        await cluster.engine("n1").upkeeper.optimise(await key_of(cluster))
+        assert one.count == 1
+
+    play(story, count=0)
+
+
+@failing_late
+def test_without_new_packs_it_is_tried_ever_more_seldom(failure: MeshError) -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        one = packs["n1"]
+        fail_late(cluster, one, failure)
+        await burst(cluster, {"n1": one})
+        await cluster.clock.sleep((AT_REST_PASSES[2] - 1) * cluster.engine("n1").upkeeper.settings.interval_ms)
+        assert one.failed == 3
+
+    play(story, count=0)
+
+
+def test_it_is_tried_again_though_another_look_came_to_its_end_meanwhile() -> None:
+    """That one was taken for the success of both."""
+
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        one, upkeeper = packs["n1"], cluster.engine("n1").upkeeper
+        fail_late(cluster, one, MeshError("git was killed"))
+        one.bytes_per_ms = size_of(list(one.there.values())) // (2 * upkeeper.settings.interval_ms)
+        await burst(cluster, {"n1": one})
+        await cluster.clock.sleep(3 * upkeeper.settings.interval_ms)
+        assert one.failed == 1
+        one.failure = None
+        await cluster.clock.sleep((AT_REST_PASSES[2] + 3) * upkeeper.settings.interval_ms)
         assert one.count == 1
 
     play(story, count=0)

@@ -5,6 +5,7 @@
     the first pack since the start, or one with everything there is: look, as nobody knows what is there
     packs were combined or are heavy, and then none came for a moment (on a busy node, a minute): look whether one is to be made of them
     all were made one: not again for ten times as long as that took; a rest that came meanwhile is made up for then
+    a combination failed: the same wait, in which its largest pack is left out of all others too
     every `upkeep.interval_ms`: look at replicas that were written to since the last look, or where it led to nothing
     after a start, and once a day: look at all of them; what came before this node started was not counted
     each look ends with the references: where many have a file each, they are packed
@@ -22,6 +23,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import field
+from functools import partial
 from typing import Final
 
 from meshnode.base.errors import Corrupt, MeshError, Overloaded, ReplicaBehind, RepositoryNotFound
@@ -79,7 +81,7 @@ AT_REST_BUSY_MS: Final = 60_000
 AT_REST_PASSES: Final = (1, 4, 16, 64, 256, 1_024)
 """After so many times `upkeep.interval_ms` a look at rest that led to nothing is made again: it may fail late, and each time."""
 SPARED_FACTOR: Final = 10
-"""After all packs were made one at rest, a replica is spared that for so many times as long: a flood in bursts has many rests."""
+"""A pack of all is not made again for so many times as long as it took, as a flood in bursts has many rests; nor what has failed."""
 SPARED_MAX_MS: Final = 600_000
 GRAPH_PACKS: Final = 240
 """Packs that are combined before the commit graph is written again: git reads what it does not hold from the objects."""
@@ -103,7 +105,7 @@ class Upkeeper:
     _postponed: set[ReplicaKey] = field(default_factory=set, init=False)
     """Replicas whose last look led to nothing: no turn, no room, a repair."""
     _unrested: dict[ReplicaKey, int] = field(default_factory=dict, init=False)
-    """Passes since that happened to a look at rest; no other look makes one pack of all."""
+    """Passes since that happened to a look at rest, or it found the replica spared; no other look makes one pack of all."""
     _waiting: set[ReplicaKey] = field(default_factory=set, init=False)
     """Replicas that wait for their turn."""
     _busy: dict[ReplicaKey, list[Sequence[PackFacts]]] = field(default_factory=dict, init=False)
@@ -115,8 +117,8 @@ class Upkeeper:
     """Replicas whose commit graph waits for a place; it will hold what comes meanwhile too."""
     _flooded: dict[ReplicaKey, bool] = field(default_factory=dict, init=False)
     """Replicas whose rest is waited for, and whether a pack has come since that was asked last."""
-    _spared: dict[ReplicaKey, bool] = field(default_factory=dict, init=False)
-    """Replicas whose packs were all made one at rest a short time ago, and whether that is due again."""
+    _spared: dict[ReplicaKey, list[str]] = field(default_factory=dict, init=False)
+    """Replicas whose packs are not all made one for now; for each cause the largest pack of what failed, or "" for a success."""
 
     def __post_init__(self) -> None:
         self._heavy = QueuedSemaphore(
@@ -212,31 +214,34 @@ class Upkeeper:
                 self._flooded[key] = False
                 await self.site.clock.sleep(AT_REST_MS)
             del self._flooded[key]
-            await self._keep_up(key, is_at_rest=True)
-            if key in self._postponed:
-                self._unrested.setdefault(key, 0)
-            else:
+            if await self._keep_up(key, is_at_rest=True):
                 self._unrested.pop(key, None)
+            else:
+                self._unrested.setdefault(key, 0)
 
         if key not in self._flooded:
             self._flooded[key] = True
             self.site.supervisor.spawn("upkeep-at-rest", then_keep_up())
 
-    def _spare(self, key: ReplicaKey, began_ms: int) -> None:
+    def _spare(self, key: ReplicaKey, began_ms: int, *, failed: str = "") -> None:
         async def then_look_again() -> None:
             await rest(self.site.clock, SPARED_FACTOR, since_ms=began_ms, most_ms=SPARED_MAX_MS)
-            if self._spared.pop(key) and self.settings.interval_ms:
+            self._spared[key].remove(failed)
+            if not self._spared[key]:
+                del self._spared[key]
+            if key in self._unrested and not failed and self.settings.interval_ms:
                 self._await_rest(key)
 
-        self._spared[key] = False
+        self._spared.setdefault(key, []).append(failed)
         self.site.supervisor.spawn("upkeep-spared", then_look_again())
 
-    async def _keep_up(self, key: ReplicaKey, *, is_at_rest: bool = False) -> None:
-        """Combine what is due of one replica; where another replica has the turn, a moment later."""
+    async def _keep_up(self, key: ReplicaKey, *, is_at_rest: bool = False) -> bool:
+        """Combine what is due of one replica; where another replica has the turn, a moment later. False: some may be left."""
         self._postponed.add(key)
         for pause_ms in TURN_RETRY_MS:
             try:
                 while True:
+                    is_spared = key in self._spared
                     report = await self._combine(key, self._packs_min(), may_hurry=True, is_at_rest=is_at_rest)
                     await self._write_graph_if_due(key)
                     if not report.removed:
@@ -244,28 +249,29 @@ class Upkeeper:
                     self._await_rest(key)
                 await self._pack_references(key, is_asked=False)
                 self._postponed.discard(key)
-                return
+                return not is_spared
             except (Overloaded, ReplicaBehind) as error:  # the turn is taken, there is no room, or it is being repaired
                 if self.activity.is_damaged(key):
-                    return
+                    break
                 log.debug("upkeep_waits", extra={"repository": key.repository, "error": str(error)})
                 if is_at_rest and error.message == TURN_TAKEN and pause_ms == TURN_RETRY_MS[-1]:
                     self._await_rest(key)  # the replicas come to rest together, and no later look makes up for this one
-                    return
+                    break
             except RepositoryNotFound:
                 self._postponed.discard(key)
-                return
+                return True
             except Corrupt as damage:
                 self.on_doubt(key, str(damage))
-                return
+                break
             except MeshError as error:
                 log.info("upkeep_postponed", extra={"repository": key.repository, "error": str(error)})
-                return
+                break
             self._waiting.add(key)
             try:
                 await self.site.clock.sleep(pause_ms + self.site.entropy.below(pause_ms))
             finally:
                 self._waiting.discard(key)
+        return False
 
     # ------------------------------------------------------------ what
 
@@ -297,10 +303,9 @@ class Upkeeper:
             self._since_graph.put(key, GRAPH_PACKS)
         running = self._busy.get(key, [])
         taken = {pack.name for chosen in running for pack in chosen}
-        free = [pack for pack in packs if pack.name not in taken]
-        whole = plan_at_rest(free) if is_at_rest else ()
-        if whole and key in self._spared:
-            self._spared[key], whole = True, ()
+        failed = self._spared.get(key, ()) if may_hurry else ()
+        free = [pack for pack in packs if pack.name not in taken and pack.name not in failed]
+        whole = plan_at_rest(free) if is_at_rest and key not in self._spared else ()
         chosen = whole or (plan_heavy(free) if is_at_rest else ()) or plan_combination(free, packs_min)
         if not chosen and may_hurry and plan_heavy(free):
             self._await_rest(key)
@@ -309,18 +314,16 @@ class Upkeeper:
         self._busy.setdefault(key, []).append(chosen)
         try:
             async with self._light if size_of(chosen) <= LIGHT_BYTES else self._heavy:
-                began_ms = self.site.clock.monotonic_ms()
+                combine = partial(self._make_one, key, chosen, is_all=bool(whole) and not taken)
                 if running or (may_hurry and is_urgent(len(packs), packs_min)):
-                    report = await self.upkeep.combine(key, chosen, is_urgent=True)
+                    report = await combine(is_urgent=True)
                 else:
                     async with self._turn(key):
-                        report = await self.upkeep.combine(key, chosen, is_urgent=not may_hurry)
+                        report = await combine(is_urgent=not may_hurry)
         finally:
             self._busy[key].remove(chosen)
             if not self._busy[key]:
                 del self._busy[key]
-        if whole and not taken and report.removed:
-            self._spare(key, began_ms)
         if report.doubt:
             self.on_doubt(key, report.doubt)
         self._seen.put(key, report.packs_after)
@@ -334,6 +337,20 @@ class Upkeeper:
                 "note": report.note,
             },
         )
+        return report
+
+    async def _make_one(
+        self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_all: bool, is_urgent: bool
+    ) -> UpkeepReport:
+        """A failure may come at the very end, and cost as much as a success."""
+        began_ms = self.site.clock.monotonic_ms()
+        try:
+            report = await self.upkeep.combine(key, packs, is_urgent=is_urgent)
+        except MeshError:
+            self._spare(key, began_ms, failed=max(packs, key=lambda pack: pack.size_bytes).name)
+            raise
+        if is_all:
+            self._spare(key, began_ms)
         return report
 
     async def _write_graph_if_due(self, key: ReplicaKey) -> None:
