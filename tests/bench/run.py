@@ -54,6 +54,7 @@ def main() -> int:
         commits,
         diffs,
         faults,
+        floods,
         forks,
         migration,
         operations,
@@ -81,7 +82,7 @@ def main() -> int:
         "backup": backups.measure,
         "reads": reads.measure,
     }
-    lengthy = {"repositories": repositories.measure}  # takes hours: only where it is named
+    lengthy = {"floods": floods.measure, "repositories": repositories.measure}  # only where they are named
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--only", default="", help=f"comma-separated: {','.join([*groups, *lengthy])}")
     parser.add_argument("--quick", action="store_true", help="two rounds of everything, small inputs")
