@@ -15,14 +15,13 @@ from meshnode.core.keys import upkeep_key
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import AT_REST_OBJECTS, GRAPH_FLOOD_FACTOR, GRAPH_OBJECTS, HEAVY_BYTES, PackFacts, size_of
 from meshnode.engine.ground.activity import BUSY_WRITES
+from meshnode.engine.replica.spared_work import SPARED_FACTOR, SPARED_MAX_MS
 from meshnode.engine.replica.upkeeper import (
     ASKED_WAIT_MS,
     AT_REST_BUSY_MS,
     AT_REST_MS,
     AT_REST_PASSES,
     BUSY_FACTOR,
-    SPARED_FACTOR,
-    SPARED_MAX_MS,
     TURN_MS,
 )
 from meshnode.git.memory.store import MemoryReplicaStore
@@ -547,6 +546,37 @@ def test_where_a_large_combination_fails_in_a_flood_the_other_packs_become_few(
         assert one.failed == 1
         assert most <= 3 * upkeeper.settings.packs_min
         assert one.count <= upkeeper.settings.packs_min
+
+    play(story, count=0)
+
+
+@failing_late
+@pytest.mark.parametrize("work", ["combine", "write_commit_graph", "pack_references"])
+def test_work_that_always_fails_takes_a_part_of_the_time_and_is_made_up_for(work: str, failure: MeshError) -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        one, upkeeper, flood_ms, spent_ms = packs["n1"], cluster.engine("n1").upkeeper, 120_000, 0
+
+        async def fail(key: ReplicaKey, chosen: Sequence[PackFacts] = (), **_: bool) -> None:
+            nonlocal spent_ms
+            assert key
+            took_ms = 10 + size_of(chosen) // one.bytes_per_ms if chosen else LATE_MS
+            spent_ms += took_ms
+            await cluster.clock.sleep(took_ms)
+            raise failure
+
+        fail_late(cluster, one, failure)
+        one.failure = None
+        for _ in range(20):
+            one.add(10 * AT_REST_OBJECTS)
+        one.bytes_per_ms = size_of(list(one.there.values())) // LATE_MS
+        setattr(one, work, fail)
+        await push(cluster, {"n1": one}, each_ms=100, for_ms=flood_ms)
+        assert LATE_MS <= spent_ms <= flood_ms // 3
+        delattr(one, work)
+        one.combined, one.graphs, one.packings = 0, 0, []
+        await cluster.clock.sleep(3 * upkeeper.settings.interval_ms)
+        assert {"combine": one.combined, "write_commit_graph": one.graphs, "pack_references": one.packings}[work]
+        assert one.count < upkeeper.settings.packs_min
 
     play(story, count=0)
 

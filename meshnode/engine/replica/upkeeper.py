@@ -5,7 +5,7 @@
     the first pack since the start, or one with everything there is: look, as nobody knows what is there
     packs were combined or are heavy, and then none came for a moment (on a busy node, a minute): look whether one is to be made of them
     all were made one: not again for ten times as long as that took; a rest that came meanwhile is made up for then
-    a combination failed: the same wait, in which its largest pack is left out of all others too
+    work failed: the same wait; other combinations go on without the largest pack, after a second failure without all of its packs
     every `upkeep.interval_ms`: look at replicas that were written to since the last look, or where it led to nothing
     after a start, and once a day: look at all of them; what came before this node started was not counted
     each look ends with the references: where many have a file each, they are packed
@@ -47,6 +47,7 @@ from meshnode.engine.ground.intervals import elapse, rest, rest_factor
 from meshnode.engine.ground.queued_semaphore import QueuedSemaphore
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.replicas import Replicas
+from meshnode.engine.replica.spared_work import SparedWork, Work
 from meshnode.ports import Compare, Put, Upkeep, UpkeepReport
 
 log = logging.getLogger("meshnode.engine")
@@ -80,9 +81,6 @@ AT_REST_BUSY_MS: Final = 60_000
 """The same while the node is busy with writes to others: what is done at rest is for clones, and would take from those."""
 AT_REST_PASSES: Final = (1, 4, 16, 64, 256, 1_024)
 """After so many times `upkeep.interval_ms` a look at rest that led to nothing is made again: it may fail late, and each time."""
-SPARED_FACTOR: Final = 10
-"""A pack of all is not made again for so many times as long as it took, as a flood in bursts has many rests; nor what has failed."""
-SPARED_MAX_MS: Final = 600_000
 GRAPH_PACKS: Final = 240
 """Packs that are combined before the commit graph is written again: git reads what it does not hold from the objects."""
 
@@ -103,7 +101,7 @@ class Upkeeper:
     _seen: LruCache[ReplicaKey, int] = field(default_factory=lambda: LruCache(SEEN_MAX), init=False)
     """Packs that the last look found, or left; one that is forgotten has the next pack looked at."""
     _postponed: set[ReplicaKey] = field(default_factory=set, init=False)
-    """Replicas whose last look led to nothing: no turn, no room, a repair."""
+    """Replicas whose last look led to nothing: no turn, no room, a repair, work that it was spared."""
     _unrested: dict[ReplicaKey, int] = field(default_factory=dict, init=False)
     """Passes since that happened to a look at rest, or it found the replica spared; no other look makes one pack of all."""
     _waiting: set[ReplicaKey] = field(default_factory=set, init=False)
@@ -117,10 +115,9 @@ class Upkeeper:
     """Replicas whose commit graph waits for a place; it will hold what comes meanwhile too."""
     _flooded: dict[ReplicaKey, bool] = field(default_factory=dict, init=False)
     """Replicas whose rest is waited for, and whether a pack has come since that was asked last."""
-    _spared: dict[ReplicaKey, list[str]] = field(default_factory=dict, init=False)
-    """Replicas whose packs are not all made one for now; for each cause the largest pack of what failed, or "" for a success."""
 
     def __post_init__(self) -> None:
+        self._spared = SparedWork(self.site)
         self._heavy = QueuedSemaphore(
             places=lambda: self.settings.slots, queue_max=lambda: WAITING_MAX, limit="upkeep.slots"
         )
@@ -223,17 +220,9 @@ class Upkeeper:
             self._flooded[key] = True
             self.site.supervisor.spawn("upkeep-at-rest", then_keep_up())
 
-    def _spare(self, key: ReplicaKey, began_ms: int, *, failed: str = "") -> None:
-        async def then_look_again() -> None:
-            await rest(self.site.clock, SPARED_FACTOR, since_ms=began_ms, most_ms=SPARED_MAX_MS)
-            self._spared[key].remove(failed)
-            if not self._spared[key]:
-                del self._spared[key]
-            if key in self._unrested and not failed and self.settings.interval_ms:
-                self._await_rest(key)
-
-        self._spared.setdefault(key, []).append(failed)
-        self.site.supervisor.spawn("upkeep-spared", then_look_again())
+    def _make_up_for_rest(self, key: ReplicaKey) -> None:
+        if key in self._unrested and self.settings.interval_ms:
+            self._await_rest(key)
 
     async def _keep_up(self, key: ReplicaKey, *, is_at_rest: bool = False) -> bool:
         """Combine what is due of one replica; where another replica has the turn, a moment later. False: some may be left."""
@@ -241,14 +230,17 @@ class Upkeeper:
         for pause_ms in TURN_RETRY_MS:
             try:
                 while True:
-                    is_spared = key in self._spared
+                    is_spared = self._spared.has(key, Work.PACKS)
                     report = await self._combine(key, self._packs_min(), may_hurry=True, is_at_rest=is_at_rest)
                     await self._write_graph_if_due(key)
                     if not report.removed:
                         break
                     self._await_rest(key)
-                await self._pack_references(key, is_asked=False)
-                self._postponed.discard(key)
+                if not self._spared.has(key, Work.REFERENCES):
+                    with self._spared.if_it_fails(key, Work.REFERENCES):
+                        await self._pack_references(key, is_asked=False)
+                if not any(self._spared.has(key, work) for work in Work):
+                    self._postponed.discard(key)
                 return not is_spared
             except (Overloaded, ReplicaBehind) as error:  # the turn is taken, there is no room, or it is being repaired
                 if self.activity.is_damaged(key):
@@ -303,9 +295,9 @@ class Upkeeper:
             self._since_graph.put(key, GRAPH_PACKS)
         running = self._busy.get(key, [])
         taken = {pack.name for chosen in running for pack in chosen}
-        failed = self._spared.get(key, ()) if may_hurry else ()
+        failed = self._spared.packs(key) if may_hurry else ()
         free = [pack for pack in packs if pack.name not in taken and pack.name not in failed]
-        whole = plan_at_rest(free) if is_at_rest and key not in self._spared else ()
+        whole = plan_at_rest(free) if is_at_rest and not self._spared.has(key, Work.PACKS) else ()
         chosen = whole or (plan_heavy(free) if is_at_rest else ()) or plan_combination(free, packs_min)
         if not chosen and may_hurry and plan_heavy(free):
             self._await_rest(key)
@@ -342,19 +334,17 @@ class Upkeeper:
     async def _make_one(
         self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_all: bool, is_urgent: bool
     ) -> UpkeepReport:
-        """A failure may come at the very end, and cost as much as a success."""
         began_ms = self.site.clock.monotonic_ms()
-        try:
+        blamed = packs if self._spared.packs(key) else [max(packs, key=lambda pack: pack.size_bytes)]
+        with self._spared.if_it_fails(key, Work.PACKS, [pack.name for pack in blamed]):
             report = await self.upkeep.combine(key, packs, is_urgent=is_urgent)
-        except MeshError:
-            self._spare(key, began_ms, failed=max(packs, key=lambda pack: pack.size_bytes).name)
-            raise
-        if is_all:
-            self._spare(key, began_ms)
+        if is_all:  # a flood in bursts has many rests
+            self._spared.begin(key, Work.PACKS, began_ms, then=partial(self._make_up_for_rest, key))
         return report
 
     async def _write_graph_if_due(self, key: ReplicaKey) -> None:
-        if (self._since_graph.peek(key) or 0) < GRAPH_PACKS or key in self._awaiting_graph:
+        is_due = (self._since_graph.peek(key) or 0) >= GRAPH_PACKS
+        if not is_due or key in self._awaiting_graph or self._spared.has(key, Work.GRAPH):
             return
         self._awaiting_graph.add(key)
         try:
@@ -362,8 +352,10 @@ class Upkeeper:
         finally:
             self._awaiting_graph.discard(key)
         try:
-            self._since_graph.drop(key)
-            await self.upkeep.write_commit_graph(key)
+            if not self._spared.has(key, Work.GRAPH):  # the one before may have failed meanwhile
+                self._since_graph.drop(key)
+                with self._spared.if_it_fails(key, Work.GRAPH):
+                    await self.upkeep.write_commit_graph(key)
         finally:
             self._heavy.release()
 
