@@ -1,4 +1,4 @@
-"""What upkeep costs as one repository takes very many small pushes, without a break and in bursts.
+"""What upkeep costs as one repository takes very many small pushes, in short turns and in bursts.
 
 Two clusters take the same pushes by turns: one into a single repository, one into a new one for each stretch. Counted is the
 processor time of each cluster, so upkeep that runs on into the other's turn is its own all the same, and the host's drift is in both.
@@ -22,8 +22,8 @@ STRETCHES = 5
 
 
 def measure(bench: Bench) -> None:
-    """Turns so short that neither repository counts as resting; then with a rest after each."""
-    _compare(bench, "without a break", pushes=4, pause_s=0)
+    """Turns so short that a repository seldom counts as resting (the note tells the pauses); then with a rest after each."""
+    _compare(bench, "in short turns", pushes=4, pause_s=0)
     _compare(bench, "in bursts", pushes=27, pause_s=2 * AT_REST_MS / 1_000)
 
 
