@@ -31,6 +31,10 @@ class Upkeep(Protocol):
         """The replica's own packs. Raises RepositoryNotFound, Corrupt."""
         ...
 
+    def count_new_packs(self, key: ReplicaKey) -> int:
+        """Asked after each pack that comes: by how many `packs` has grown since. Those of a busy replica follow later, mostly as one."""
+        ...
+
     async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         """Make one pack of several, durably, and remove those whose every object is in it.
 

@@ -38,6 +38,8 @@ class Packs:
     def __init__(self, clock: VirtualClock, count: int) -> None:
         self.clock = clock
         self.made = self.looks = 0
+        self.new_files = 1
+        """By how many the packs grow with the next one that comes."""
         self.object_bytes = 1 << 10
         self.there: dict[str, PackFacts] = {}
         for _ in range(count):
@@ -68,6 +70,10 @@ class Packs:
         assert key
         self.looks += 1
         return list(self.there.values())
+
+    def count_new_packs(self, key: ReplicaKey) -> int:
+        assert key
+        return self.new_files
 
     async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         assert key
@@ -201,6 +207,48 @@ def test_a_flood_has_fewer_commit_graphs_and_one_when_it_is_over() -> None:
         assert own.graphs == 1
         await cluster.clock.sleep(3 * AT_REST_MS)
         assert own.graphs == 2
+
+    play(story, count=0)
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_packs_of_a_flood_that_become_one_file_count_as_one(is_busy: bool) -> None:
+    """The nearer a combination was, the more often the replica was looked at: at last after every twelfth push."""
+
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper, key, own = cluster.engine("n1").upkeeper, await key_of(cluster), packs["n1"]
+        own.took_ms, packs_min = 10, upkeeper.settings.packs_min * (BUSY_FACTOR if is_busy else 1)
+        for number in range(20 * packs_min):
+            assert not own.combined
+            upkeeper.activity.note_write(BUSY_WRITES * is_busy)
+            own.new_files = number % 20 == 19
+            if own.new_files:
+                own.add(20)
+            upkeeper.note_pack(key)
+            await cluster.clock.sleep(50)
+        assert (own.combined, own.count) == (1, 1)
+        assert own.looks == 3, "with the first pack, for the combination, and after it"
+
+    play(story, count=0)
+
+
+def test_a_burst_that_left_few_files_is_looked_at_when_it_is_over() -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper, key, own = cluster.engine("n1").upkeeper, await key_of(cluster), packs["n1"]
+        own.new_files = 0
+        for _ in range(upkeeper.settings.packs_min + 1):
+            upkeeper.note_pack(key)
+            await cluster.clock.sleep(50)
+        own.object_bytes = HEAVY_BYTES
+        for _ in range(2):
+            own.add(1)
+        await cluster.clock.sleep(3 * AT_REST_MS)
+        assert own.count == 1
+        await cluster.clock.sleep(3 * AT_REST_MS)
+        own.looks = 0
+        upkeeper.note_pack(key)
+        await cluster.clock.sleep(3 * AT_REST_MS)
+        assert not own.looks, "one more push is no burst"
 
     play(story, count=0)
 

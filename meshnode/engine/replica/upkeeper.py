@@ -1,6 +1,7 @@
 """Keeps this node's replicas fast: combines packs whenever enough have come, one replica of a repository at a time.
 
     a pack comes in --counted--> `upkeep.packs_min` there: look --> something to combine? --> the repository's turn --> combine
+    those of a flood that become one file count as one, and have the replica looked at when it is over
     a node that is busy with writes lets twice as many come, and looks when the burst is over
     the first pack since the start, or one with everything there is: look, as nobody knows what is there
     packs were combined or are heavy, and then none came for a moment (on a busy node, a minute): look whether one is to be made of them
@@ -19,7 +20,7 @@ left alone.
 from __future__ import annotations
 
 import logging
-from collections import Counter
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import field
@@ -85,6 +86,16 @@ GRAPH_PACKS: Final = 240
 """Packs that are combined before the commit graph is written again: git reads what it does not hold from the objects."""
 
 
+@dataclass(slots=True)
+class _New:
+    """What came to a replica since the last look; nothing where only references moved."""
+
+    brought: int = 0
+    """Packs, as rounds and repairs brought them."""
+    files: int = 0
+    """Packs on disk that they have become."""
+
+
 @dataclass(kw_only=True)
 class Upkeeper:
     """Implements `ports.Upkeeping`."""
@@ -96,8 +107,7 @@ class Upkeeper:
     settings: UpkeepSettings
     on_doubt: Callable[[ReplicaKey, str], None]
     """Has a replica looked at whose packs git could not read."""
-    _new: Counter[ReplicaKey] = field(default_factory=Counter, init=False)
-    """Packs that came in since the last look; 0 where only references moved."""
+    _new: defaultdict[ReplicaKey, _New] = field(default_factory=lambda: defaultdict(_New), init=False)
     _seen: LruCache[ReplicaKey, int] = field(default_factory=lambda: LruCache(SEEN_MAX), init=False)
     """Packs that the last look found, or left; one that is forgotten has the next pack looked at."""
     _postponed: set[ReplicaKey] = field(default_factory=set, init=False)
@@ -133,19 +143,23 @@ class Upkeeper:
 
         A node that starts often would never look otherwise, and go on without a commit graph.
         """
-        self._new[key] += 1
+        new = self._new[key]
+        new.brought += 1
+        new.files += self.upkeep.count_new_packs(key)
         if key in self._flooded:
             self._flooded[key] = True
+        if not self.settings.interval_ms:
+            return
         seen = self._seen.get(key)
-        if (is_everything or seen is None) and self.settings.interval_ms:
+        if is_everything or seen is None:
             self._seen.put(key, 0)
             del self._new[key]
             self.site.supervisor.spawn("upkeep-first", self._keep_up(key))
             return
-        packs, packs_min = (seen or 0) + self._new[key], self._packs_min()
-        if self.settings.packs_min <= packs < packs_min and self.settings.interval_ms:
+        packs, packs_min = seen + new.files, self._packs_min()
+        if packs < packs_min and seen + new.brought >= self.settings.packs_min:
             self._await_rest(key)  # else the next burst would begin with this work
-        if packs < packs_min or self._new[key] < packs_min // LOOKS or not self.settings.interval_ms:
+        if packs < packs_min or new.files < packs_min // LOOKS:
             return
         if key not in self._waiting or is_urgent(packs, packs_min):
             del self._new[key]
@@ -154,7 +168,7 @@ class Upkeeper:
     def note_edits(self, key: ReplicaKey) -> None:
         """Have the next pass look at a replica whose references moved without a pack."""
         if self.settings.interval_ms:
-            self._new.setdefault(key, 0)
+            self._new.setdefault(key, _New())
 
     async def optimise(self, key: ReplicaKey, *, packs_min: int = ASKED_PACKS_MIN) -> UpkeepReport:
         """Combine packs, from `packs_min` on, bring the commit graph up to date, pack references. Raises as `ports.Upkeeping`."""
@@ -211,6 +225,8 @@ class Upkeeper:
                 self._flooded[key] = False
                 await self.site.clock.sleep(AT_REST_MS)
             del self._flooded[key]
+            if key in self._new:
+                self._new[key] = _New()  # the next pass still comes by: the last files of a flood may follow later
             if await self._keep_up(key, is_at_rest=True):
                 self._unrested.pop(key, None)
             else:

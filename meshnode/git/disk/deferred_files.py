@@ -17,6 +17,7 @@ from dataclasses import field
 from typing import Final
 
 from meshnode.base.errors import Corrupt
+from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.layout import Layout
@@ -30,6 +31,8 @@ FILES_MAX: Final = 200
 """Of one replica: whoever reads there waits until they are written."""
 ROUNDS_A_TURN: Final = FILES_MAX // 8
 """A round brings two files, and they wait for two turns. At `FILES_MAX` a round would have to write them, each by itself."""
+COUNTED_MAX: Final = 10_000
+"""Replicas whose written packs are counted until somebody asks; a count that is forgotten delays upkeep by as many packs."""
 _LOCKS: Final = 64
 
 Join = Callable[[Files], Sequence[FileState]]
@@ -67,6 +70,7 @@ class DeferredFiles:
         """Those of this turn, and of the one before."""
         self._wanted: tuple[set[ReplicaKey], set[ReplicaKey]] = set(), set()
         """Replicas whose files somebody has wanted, in the same two."""
+        self._written_packs: LruCache[ReplicaKey, int] = LruCache(COUNTED_MAX)
 
     def __contains__(self, key: ReplicaKey) -> bool:
         return key in self._replicas
@@ -118,6 +122,13 @@ class DeferredFiles:
                 parts.append(_Deferred(segment))
             fold_files(parts[-1].files, files)
 
+    def take_written_packs(self, key: ReplicaKey) -> int:
+        """How many packs of a replica have become files since this was asked last."""
+        with self._lock:
+            if count := self._written_packs.peek(key):
+                self._written_packs.drop(key)
+        return count or 0
+
     def writing(self, key: ReplicaKey) -> threading.Lock:
         """The lock of whoever writes a replica's files without its own: they all have one name for what is half written."""
         return self._writing[hash(key) % _LOCKS]
@@ -139,7 +150,9 @@ class DeferredFiles:
                 except OSError:
                     part.has_failed = True
                     raise
+                packs = sum([name.endswith(".pack") for name, one in part.files.items() if one.data is not None])
                 with self._lock:
+                    self._written_packs.put(key, (self._written_packs.peek(key) or 0) + packs)
                     self._replicas[key].remove(part)
                     if not self._replicas[key]:
                         del self._replicas[key]

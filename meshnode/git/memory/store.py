@@ -86,6 +86,11 @@ class MemoryUpkeep:
         del key
         return []
 
+    def count_new_packs(self, key: ReplicaKey) -> int:
+        """As on a disk where none is deferred."""
+        del key
+        return 1
+
     async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         """Nothing is there to be combined."""
         del key, is_urgent

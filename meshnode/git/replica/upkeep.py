@@ -84,6 +84,11 @@ class GitUpkeep:
             raise RepositoryNotFound("replica is not on this node", repository=key.repository)
         return await on_disk(list_packs, self._replicas.layout.packs(key))
 
+    def count_new_packs(self, key: ReplicaKey) -> int:
+        """The one that has just come, unless it is deferred; and what was written of earlier ones."""
+        is_file = not self._replicas.is_deferred(key)
+        return is_file + self._replicas.redo.deferred.take_written_packs(key)
+
     async def combine(self, key: ReplicaKey, packs: Sequence[PackFacts], *, is_urgent: bool = False) -> UpkeepReport:
         """Make one pack of several."""
         async with self._replicas.at_upkeep(key):

@@ -187,6 +187,22 @@ async def test_their_packs_become_one_unless_a_peer_may_want_to_replay_them(busy
     assert packs_of(busy) == WRITTEN + packs
 
 
+@pytest.mark.parametrize("look", ["snapshot", "history", "turns"])
+async def test_upkeep_is_told_of_as_many_new_packs_as_there_are_files(node: Node, look: str) -> None:
+    counted = 0
+    for number in range(3 * ALL + 1):
+        await node.push()
+        await node.stores.reader.references(KEY)
+        counted += node.stores.upkeep.count_new_packs(KEY)
+        assert counted == packs_of(node)
+        if number % ALL == ALL - 1 and look == "turns":
+            node.replicas.redo.turn()
+        elif number % ALL == ALL - 1:
+            await LOOKS[look](node)
+    assert (counted == 3 * ALL + 1) == (look == "history")
+    assert counted > WRITTEN
+
+
 async def test_a_look_for_lost_files_leaves_them_deferred(busy: Node) -> None:
     assert not await busy.stores.reader.absent_files(KEY)
     assert busy.changes == []
