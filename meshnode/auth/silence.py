@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
+from contextvars import Context
 from typing import Any
 
 from meshnode.auth.stream import SignedStream
@@ -87,7 +88,7 @@ class SilenceWatch:
     def _keep_watch(self) -> None:
         self._resting = 0
         if (self._watch is None or self._watch.done()) and not self._is_closed:
-            self._watch = asyncio.create_task(self._watch_calls(), name=f"liveness {self._node}")
+            self._watch = asyncio.create_task(self._watch_calls(), name=f"liveness {self._node}", context=Context())
 
     async def _watch_calls(self) -> None:
         while self.calls and not self._is_closed:

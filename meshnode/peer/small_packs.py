@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import AsyncGenerator, Sequence
+from contextvars import Context
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -29,7 +30,7 @@ from meshnode.config import LimitSettings
 from meshnode.peer.grpc import request_metadata
 from meshnode.peer.streams import MakeHeader, Streams
 from meshnode.ports import PushOutcome, TransportReply, TransportRequest
-from meshnode.telemetry.logs import CONTEXT
+from meshnode.telemetry.logs import CONTEXT, bind, common_request_id
 from meshnode.v1 import transport_pb2 as pb
 from meshnode.wire.message import parse
 from meshnode.wire.reads import generation_of, repository_of
@@ -115,7 +116,7 @@ class SmallPacks:
             return
         self._beginning.add(line)
         self._calls[line] = calls + 1
-        task = asyncio.create_task(self._call(line), name=f"small-packs-{line[0]}")
+        task = asyncio.create_task(self._call(line), name=f"small-packs-{line[0]}", context=Context())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -144,6 +145,7 @@ class SmallPacks:
         pushes: list[_Push] = []
         try:
             pushes = await self._take(line)
+            bind(request_id=common_request_id([push.message.request_id for push in pushes]))
             reports = await self._ask(node, [push.message for push in pushes]) if pushes else []
             for push, report in zip(pushes, reports, strict=True):
                 if not push.report.done():

@@ -17,6 +17,7 @@ import asyncio
 import math
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
+from contextvars import Context
 from dataclasses import field
 from functools import partial
 from typing import Any, Final
@@ -29,7 +30,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey, Round
 from meshnode.peer.gathering import Gathering
 from meshnode.ports import StagePrepare, Vote
-from meshnode.telemetry.logs import CONTEXT
+from meshnode.telemetry.logs import CONTEXT, bind, common_request_id
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.message import parse
 from meshnode.wire.rounds import key_message
@@ -197,13 +198,14 @@ class WholeRounds:
 
     def _ask_again(self, node: NodeId, rounds: Sequence[_Round]) -> None:
         """Ask for slow votes until they are there; whoever leads a round says how long that may take."""
-        asking = asyncio.create_task(self._ask(node, rounds), name=f"slow-votes-{node}")
+        asking = asyncio.create_task(self._ask(node, rounds), name=f"slow-votes-{node}", context=Context())
         votes = asyncio.gather(*(round_.vote for round_ in rounds), return_exceptions=True)
         votes.add_done_callback(lambda _: asking.cancel())
 
     async def _ask(self, node: NodeId, rounds: Sequence[_Round]) -> None:
         try:
             while rounds := [round_ for round_ in rounds if not round_.vote.done()]:
+                _bind_request_of(rounds)
                 request = pb.PrepareWholeRequest(rounds=[one.message for one in rounds], alone=len(rounds) == 1)
                 _take_votes(node, await self._call(node, request.SerializeToString(), [node]), rounds)
         except MeshError as error:
@@ -263,7 +265,9 @@ class WholeRounds:
         if not line.published:
             line.end_wait()
         request = self._request_of(node, rounds, published)
-        call = asyncio.create_task(self._carry(node, request, rounds, published), name=f"whole-rounds-{node}")
+        call = asyncio.create_task(
+            self._carry(node, request, rounds, published), name=f"whole-rounds-{node}", context=Context()
+        )
         line.calls.add(call)
         if rounds:
             line.awaited = call
@@ -300,6 +304,7 @@ class WholeRounds:
     ) -> None:
         if self._unsealed is request:
             self._unsealed = None
+        _bind_request_of(rounds)
         try:
             answer = await self._call(node, request.seal(), request.nodes)
             if slow := _take_votes(node, answer, rounds):
@@ -317,6 +322,11 @@ class WholeRounds:
             for one in published:
                 one.heard.cancel()
             raise
+
+
+def _bind_request_of(rounds: Sequence[_Round]) -> None:
+    """Have the call that this task makes next go under the id of the request that it is for, where that is one."""
+    bind(request_id=common_request_id([round_.message.request_id for round_ in rounds]))
 
 
 def _fitting(rounds: Sequence[_Round]) -> list[_Round]:

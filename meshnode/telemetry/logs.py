@@ -14,7 +14,7 @@ from __future__ import annotations
 import logging
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextvars import ContextVar, Token
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -128,6 +128,12 @@ def bind(**names: str) -> None:
     """As `bound`, for the rest of this task (a node's id, at start)."""
     for name, value in names.items():
         CONTEXT[name].set(value)
+
+
+def common_request_id(request_ids: Iterable[str]) -> str:
+    """The id of work that is done for all of these requests at once: theirs where they are one, else ""."""
+    distinct = set(request_ids)
+    return distinct.pop() if len(distinct) == 1 else ""
 
 
 class JsonFormatter(logging.Formatter):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import socket
 import subprocess
 import sys
+from collections import Counter
 from contextlib import ExitStack
 
 import pytest
@@ -119,3 +121,27 @@ def test_a_node_serves_more_connections_than_the_soft_limit_of_its_shell_allows(
             resting.enter_context(socket.create_connection(("127.0.0.1", cluster.http_port(1))))
         git("push", cluster.url(1, "flood/crowd"), "main", cwd=work)
         cluster.wait_consistent("flood/crowd")
+
+
+@pytest.mark.parametrize("repositories", [1, WRITERS], ids=["a branch each", "a repository each"])
+def test_the_id_of_a_push_in_a_flood_is_on_no_line_about_other_work(own_cluster, repositories):
+    cluster, slugs = own_cluster, [f"ids{repositories}/{number}" for number in range(repositories)]
+    ports = [cluster.http_port(node) for node in cluster.numbers]
+    load = PushLoad(slugs, WRITERS)
+    load.begin(ports)
+    load.prepare(2 * PUSHES)
+    load.run(ports)
+    assert load.failures == []
+    lines = [json.loads(line) for node in cluster.numbers for line in cluster.log(node).splitlines() if line[:1] == "{"]
+    made = {
+        line["request_id"]: line["generation"]
+        for line in lines
+        if line.get("method") == "receive-pack" and line["repository"] in slugs
+    }
+    named = [line for line in lines if line.get("request_id") in made]
+    rounds = [line for line in named if line["event"] == "round_finished" and line["outcome"] == "published"]
+    assert rounds, "a round of one push has its id"
+    assert [line for line in rounds if line["generation"] != made[line["request_id"]]] == []
+    assert [line for line in named if line.get("facts", {}).get("rounds", 1) != 1] == []
+    handed = Counter(line["request_id"] for line in named if line.get("method", "").endswith("/ReceiveSmallPacks"))
+    assert max(handed.values(), default=1) == 1

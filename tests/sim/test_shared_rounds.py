@@ -18,7 +18,8 @@ from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.config import LimitSettings
 from meshnode.core.formats import POSITIONS
 from meshnode.core.keys import RECORDS
-from meshnode.core.round import ReplicaKey, carrier_of
+from meshnode.core.refs import RefEdit
+from meshnode.core.round import ReplicaKey, WriteKind, carrier_of
 from meshnode.engine.ground.activity import BUSY_WRITES
 from meshnode.engine.ground.records import Found
 from meshnode.engine.replica.write_log import Selection
@@ -28,10 +29,11 @@ from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.engine.write.shared_rounds import MEDIUM_BYTES_MAX, ROUND_BYTES_MAX, SharedRounds
 from meshnode.engine.write.shipping import Shipment
 from meshnode.engine.write.small_writes import NeedsGit, SmallWrite
-from meshnode.engine.write.writer import Request
+from meshnode.engine.write.writer import Draft, Request
 from meshnode.git.memory.packs import MemorySmallPush
 from meshnode.peer.memory import MemoryPeers
 from meshnode.ports import Change, RefChange, Scope, StageMessage, StagePrepare, WriteResult
+from meshnode.telemetry.logs import CONTEXT, bound
 from meshnode.wire.events import event_messages
 from tests.sim.memory_cluster import MAIN, MemoryCluster
 from tests.sim.plan import CROWDS_FROM
@@ -59,6 +61,37 @@ async def begin(cluster: MemoryCluster) -> int:
     await cluster.create("n1", NAME)
     await push(cluster, "n1", NAME, [(MAIN, "", A)])
     return (await cluster.record(NAME)).generation
+
+
+def test_each_write_is_drafted_under_its_own_request_id_and_a_round_has_one_only_where_it_is_alone() -> None:
+    """All went under the id of the push that had found nobody waiting, also long after its answer."""
+
+    async def story(cluster: MemoryCluster) -> None:
+        await begin(cluster)
+        engine, drafted, led = cluster.engine("n1"), {}, []
+        engine.writer.driver.on_led = lambda round_: led.append((len(round_.edits), CONTEXT["request_id"].get()))
+        found = await engine.transport.shared.find(NAME)
+
+        async def write(number: int, name: str) -> None:
+            async def draft(at, snapshot, _has_pack) -> Draft:
+                drafted[number] = CONTEXT["request_id"].get()
+                edit = RefEdit(name, snapshot.refs.get(name), RefValue(A if number < 4 else B))
+                return Draft(kind=WriteKind.UPDATE, name=at.record.name, edits=(edit,), has_pack=False)
+
+            async def make_request() -> Request:
+                return Request("", "ann")
+
+            with bound(request_id=f"r{number}"):
+                delivery = Delivery.to(engine.writer, found)
+                await delivery.share(engine.transport.shared, b"", (), draft, make_request, deleted=[name])
+
+        await push(cluster, "n1", NAME, [(branch("other"), "", B)])
+        led.clear()
+        await asyncio.gather(*(write(number, branch(number % 3)) for number in range(1, 5)))
+        assert drafted == {number: f"r{number}" for number in range(1, 5)}
+        assert led == [(3, ""), (1, "r4")]
+
+    play(story)
 
 
 def test_a_round_is_as_large_as_what_it_stores_however_short_the_deltas_were(monkeypatch) -> None:

@@ -26,6 +26,7 @@ from meshnode.engine.replica.upkeeper import (
 )
 from meshnode.git.memory.store import MemoryReplicaStore
 from meshnode.ports import Trouble, UpkeepReport
+from meshnode.telemetry.logs import CONTEXT, bound
 from tests.sim.memory_cluster import MemoryCluster
 from tests.sim.virtual_time import VirtualClock, run_virtual
 
@@ -38,6 +39,8 @@ class Packs:
     def __init__(self, clock: VirtualClock, count: int) -> None:
         self.clock = clock
         self.made = self.looks = 0
+        self.request_ids: set[str] = set()
+        """Under which it was looked at."""
         self.new_files = 1
         """By how many the packs grow with the next one that comes."""
         self.object_bytes = 1 << 10
@@ -69,6 +72,7 @@ class Packs:
     async def packs(self, key: ReplicaKey) -> list[PackFacts]:
         assert key
         self.looks += 1
+        self.request_ids.add(CONTEXT["request_id"].get())
         return list(self.there.values())
 
     def count_new_packs(self, key: ReplicaKey) -> int:
@@ -249,6 +253,21 @@ def test_a_burst_that_left_few_files_is_looked_at_when_it_is_over() -> None:
         upkeeper.note_pack(key)
         await cluster.clock.sleep(3 * AT_REST_MS)
         assert not own.looks, "one more push is no burst"
+
+    play(story, count=0)
+
+
+def test_upkeep_does_not_go_under_the_id_of_the_push_that_sets_it_off() -> None:
+    async def story(cluster: MemoryCluster, packs: dict[str, Packs]) -> None:
+        upkeeper, key, own = cluster.engine("n1").upkeeper, await key_of(cluster), packs["n1"]
+        for number in range(3 * upkeeper.settings.packs_min):
+            upkeeper.activity.note_write(BUSY_WRITES)
+            own.add(1)
+            with bound(request_id=f"r{number}"):
+                upkeeper.note_pack(key)
+            await cluster.clock.sleep(50)
+        await cluster.clock.sleep(3 * AT_REST_MS)
+        assert (own.combined, own.request_ids) == (2, {""})
 
     play(story, count=0)
 

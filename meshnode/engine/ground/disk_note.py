@@ -37,7 +37,7 @@ class DiskNote(Generic[T]):
         """Take in how it is now."""
         if value != self._wanted:
             self._wanted = value
-            self.supervisor.spawn(f"note-{self.name}", self._write())
+            self.supervisor.spawn_apart(f"note-{self.name}", self._write())
 
     async def _write(self) -> None:
         async with self._writing:

@@ -117,14 +117,14 @@ class Records:
         if len(keys) > BATCH_KEYS_MAX:
             raise ValueError("too many keys for one revision")
         if len(self._wanted.keys() | set(keys)) > BATCH_KEYS_MAX:
-            sending = self._supervisor.spawn("records-full", self._answer(self._waiting, list(self._wanted)))
+            sending = self._supervisor.spawn_apart("records-full", self._answer(self._waiting, list(self._wanted)))
             full, _ = self._take()  # only now: a node that stops spawns nothing, and its sender ends those who wait
             sending.add_done_callback(lambda _: _cancel(full))
         answer: asyncio.Future[list[Entry | None]] = asyncio.get_running_loop().create_future()
         self._waiting.append((keys, answer))
         self._wanted.update(dict.fromkeys(keys))
         if self._sender is None or self._sender.done():
-            self._sender = self._supervisor.spawn("records-sender", self._send())
+            self._sender = self._supervisor.spawn_apart("records-sender", self._send())
             self._sender.add_done_callback(self._on_sender_gone)
         return await answer
 

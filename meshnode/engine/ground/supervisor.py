@@ -1,7 +1,8 @@
 """Owns every long-lived task: each has a name, its failure is logged, and closing waits for all of them.
 
-    spawn   one piece of work; its failure is its caller's business
-    keep    work that never ends: begun again after a pause where it fails, since nobody would notice that it is gone
+    spawn        one piece of work; its failure is its caller's business
+    spawn_apart  the same for the node or for several requests: it has no id, caller or deadline of the request that sets it off
+    keep         work that never ends: begun again after a pause where it fails, since nobody would notice that it is gone
 
 The only place that calls `asyncio.create_task`. Work that belongs to one request uses `asyncio.TaskGroup`
 inside that request instead.
@@ -12,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
+from contextvars import copy_context
 from typing import Any, Final, TypeVar
 
 from meshnode.base.errors import MeshError
@@ -32,6 +34,7 @@ class Supervisor:
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
         self._is_closed = False
+        self._before_requests = copy_context()
 
     def spawn(self, name: str, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start `work`; an error is logged, whether or not anyone awaits the task: `task_refused` for one that
@@ -45,12 +48,16 @@ class Supervisor:
         task.add_done_callback(self._on_done)
         return task
 
+    def spawn_apart(self, name: str, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """`spawn`, as if no request were being served."""
+        return self._before_requests.run(self.spawn, name, work)
+
     def keep(self, name: str, work: Callable[[], Coroutine[Any, Any, None]]) -> asyncio.Task[None]:
         """Start work that is to go on until `close`, and begin it again after a pause whenever an error ends it.
 
         What the work knows it keeps outside the coroutine, or does without. One that returns has ended for good.
         """
-        return self.spawn(name, self._keep(name, work))
+        return self.spawn_apart(name, self._keep(name, work))
 
     async def _keep(self, name: str, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         loop = asyncio.get_running_loop()

@@ -66,7 +66,7 @@ class EntryChanges:
                 _fail(waiting, PositionsUnavailable("this node is ending"))
             elif waiting:
                 self._waiting[key] = []
-                self._supervisor.spawn("position-changes", self._make(epoch, key, waiting, LOOK_UP))
+                self._supervisor.spawn_apart("position-changes", self._make(epoch, key, waiting, LOOK_UP))
 
     async def _swap(self, epoch: str, key: str, changes: list[_Change], stored: bytes | None) -> None:
         if stored == LOOK_UP:

@@ -165,7 +165,7 @@ class PositionTrust:
     async def _withdraw(self) -> None:
         """Have nobody believe positions any more; one change for all who wait for it."""
         if self._withdrawing is None or self._withdrawing.done():
-            self._withdrawing = self.site.supervisor.spawn("positions-withdraw", self._turn_off())
+            self._withdrawing = self.site.supervisor.spawn_apart("positions-withdraw", self._turn_off())
         await asyncio.shield(self._withdrawing)
 
     async def _turn_off(self) -> None:

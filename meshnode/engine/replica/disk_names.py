@@ -50,7 +50,7 @@ class DiskNames:
         is_old = found is not None
         if found is None:
             found = self._pass = _Pass()
-            self._site.supervisor.spawn("disk-names", self._keep(found))
+            self._site.supervisor.spawn_apart("disk-names", self._keep(found))
         try:
             async with asyncio.timeout(WAIT_MS / 1_000):
                 if name not in found.keys:

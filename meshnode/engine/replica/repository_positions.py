@@ -94,7 +94,7 @@ class PositionsTable:
         self._followers.add(follower)
         if self._task is None:
             self._complete = asyncio.get_running_loop().create_future()
-            self._task = self._supervisor.spawn("repository-positions", self._run())
+            self._task = self._supervisor.spawn_apart("repository-positions", self._run())
             self._task.add_done_callback(lambda _: self._wake_all())
         try:
             yield

@@ -138,7 +138,7 @@ class Scrubber:
         if self._activity.is_damaged(key) or key in self._running or key in self._doubted or not self._may_look(key):
             return
         log.warning("replica_doubted", extra={"repository": key.repository, "reason": reason})
-        task = self._supervisor.spawn("scrub-doubted", self._follow_doubt(key, reason))
+        task = self._supervisor.spawn_apart("scrub-doubted", self._follow_doubt(key, reason))
         self._doubted.add(key)
         task.add_done_callback(lambda _: self._doubted.discard(key))
 

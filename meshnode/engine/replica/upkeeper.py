@@ -154,7 +154,7 @@ class Upkeeper:
         if is_everything or seen is None:
             self._seen.put(key, 0)
             del self._new[key]
-            self.site.supervisor.spawn("upkeep-first", self._keep_up(key))
+            self.site.supervisor.spawn_apart("upkeep-first", self._keep_up(key))
             return
         packs, packs_min = seen + new.files, self._packs_min()
         if packs < packs_min and seen + new.brought >= self.settings.packs_min:
@@ -163,7 +163,7 @@ class Upkeeper:
             return
         if key not in self._waiting or is_urgent(packs, packs_min):
             del self._new[key]
-            self.site.supervisor.spawn("upkeep-due", self._keep_up(key))
+            self.site.supervisor.spawn_apart("upkeep-due", self._keep_up(key))
 
     def note_edits(self, key: ReplicaKey) -> None:
         """Have the next pass look at a replica whose references moved without a pack."""
@@ -234,7 +234,7 @@ class Upkeeper:
 
         if key not in self._flooded:
             self._flooded[key] = True
-            self.site.supervisor.spawn("upkeep-at-rest", then_keep_up())
+            self.site.supervisor.spawn_apart("upkeep-at-rest", then_keep_up())
 
     def _make_up_for_rest(self, key: ReplicaKey) -> None:
         if key in self._unrested and self.settings.interval_ms:

@@ -14,12 +14,13 @@ import asyncio
 import logging
 import math
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from itertools import chain
 from typing import Final
 
 from meshnode.base.company import MET_MS, CompanyWait
+from meshnode.base.contexts import on_behalf_of
 from meshnode.base.crowds import Crowds
 from meshnode.base.errors import Fenced, MeshError, Overloaded, RepositoryNotFound
 from meshnode.base.fairness import has_room
@@ -126,7 +127,7 @@ class SharedRounds:
             if self._waiting:
                 self._met_s = asyncio.get_running_loop().time()
             waiting = self._waiting[key] = []
-            self._writer.site.supervisor.spawn("shared-rounds", self._run(key, waiting))
+            self._writer.site.supervisor.spawn_apart("shared-rounds", self._run(key, waiting))
         if len(waiting) >= WAITING_MAX and not has_room(
             len(waiting), sum(one.request.actor == write.request.actor for one in waiting), WAITING_MAX
         ):
@@ -211,7 +212,8 @@ class SharedRounds:
         try:
             round_ = self._make_round(key, at, drafted)
             self._note(writes)
-            finish = await self._send(round_, at, writes, passage)
+            with on_behalf_of(writes[0].context) if len(writes) == 1 else nullcontext():
+                finish = await self._send(round_, at, writes, passage)
         except BaseException as error:
             _refuse(writes, error)
             if not isinstance(error, MeshError):

@@ -9,10 +9,12 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Final
 
+from meshnode.base.contexts import on_behalf_of
 from meshnode.base.fairness import by_turns
 from meshnode.base.ids import HEAD, RefName
 from meshnode.engine.ground.records import Found, RecordAt
@@ -45,6 +47,8 @@ class SmallWrite:
     answer: asyncio.Future[WriteResult | None] = field(
         default_factory=lambda: asyncio.get_running_loop().create_future()
     )
+    context: Context = field(default_factory=copy_context)
+    """That of its request: what is logged of it alone has that one's id, and its git processes count for that one."""
     begin_by_s: float = math.inf
     """When it is refused if it still waits for room on the link, by the loop's clock."""
     rounds_left: int = ATTEMPTS_MAX
@@ -101,9 +105,10 @@ async def draft_round(
 async def _draft_one(write: SmallWrite, at: RecordAt, snapshot: RefsSnapshot) -> Draft | None:
     """The draft of a write; None where it has its answer already, or `is_late` and has to be drafted on the next base."""
     try:
-        if not await write.pack.stands_firm():
-            raise NeedsGit
-        draft = await write.make_draft(at, snapshot)
+        with on_behalf_of(write.context):
+            if not await write.pack.stands_firm():
+                raise NeedsGit
+            draft = await write.make_draft(at, snapshot)
     except Exception as error:  # noqa: BLE001 - whatever it is, it is this one's alone
         if not write.is_late:
             write.refuse(error)

@@ -11,6 +11,7 @@ from meshnode.base.ids import Generation, RepositoryId, RoundId
 from meshnode.peer import whole_rounds
 from meshnode.peer.whole_rounds import SLOW_CALLS_MAX, SUCCESSOR_MS, SUCCESSOR_MS_MAX, WholeRounds
 from meshnode.ports import StagePrepare, Vote, VoteKind
+from meshnode.telemetry.logs import CONTEXT, bound
 from meshnode.v1 import replication_pb2 as pb
 from meshnode.wire.whole_rounds import result_message
 from tests.sim.virtual_time import run_virtual
@@ -56,6 +57,24 @@ async def test_rounds_that_wait_for_a_busy_node_share_the_next_call():
     node.answers.put_nowait([GRANTED] * 5)
     assert await asyncio.gather(*waiting) == [GRANTED] * 6
     assert [len(request.rounds) for request in node.requests] == [1, 5]
+
+
+async def test_a_call_has_the_id_of_a_request_only_where_all_of_its_rounds_are_that_ones():
+    async def call(*arguments):
+        ids.append(CONTEXT["request_id"].get())
+        return await node.call(*arguments)
+
+    node, ids, votes = Node(), [], []
+    rounds = WholeRounds(call)
+    for number in range(3):
+        with bound(request_id=f"r{number}"):
+            votes.append(rounds.prepare(N2, stage(number)))
+    for answer in ([GRANTED], [GRANTED, None], [GRANTED], []):
+        node.answers.put_nowait(answer)
+    await asyncio.gather(*votes)
+    with bound(request_id="r2"):
+        await rounds.commit(N2, KEY, ROUND_ID, Generation(2))
+    assert ids == ["r0", "", "r2", ""], "alone; two together; the slow one again; word of a published round"
 
 
 async def test_nodes_share_a_request_only_where_they_are_to_get_the_same():

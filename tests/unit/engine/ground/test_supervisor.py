@@ -11,6 +11,7 @@ import pytest
 
 from meshnode.base.errors import Forbidden
 from meshnode.engine.ground.supervisor import CALM_S, RESTART_S, Supervisor
+from meshnode.telemetry.logs import CONTEXT, bound
 from tests.sim.virtual_time import run_virtual
 
 
@@ -88,5 +89,21 @@ def test_closing_ends_kept_work_in_its_pause_too() -> None:
         await asyncio.sleep(0.5)
         await supervisor.close()
         assert task.cancelled()
+
+    play(story)
+
+
+def test_only_work_of_a_request_has_its_id() -> None:
+    async def story(supervisor: Supervisor) -> None:
+        seen = []
+
+        async def note() -> None:
+            seen.append(CONTEXT["request_id"].get())
+
+        with bound(request_id="r1"):
+            await supervisor.spawn("own", note())
+            await supervisor.spawn_apart("apart", note())
+            await supervisor.keep("kept", note)
+        assert seen == ["r1", "", ""]
 
     play(story)
