@@ -6,7 +6,6 @@ import json
 import socket
 import subprocess
 import sys
-from collections import Counter
 from contextlib import ExitStack
 
 import pytest
@@ -143,5 +142,3 @@ def test_the_id_of_a_push_in_a_flood_is_on_no_line_about_other_work(own_cluster,
     assert rounds, "a round of one push has its id"
     assert [line for line in rounds if line["generation"] != made[line["request_id"]]] == []
     assert [line for line in named if line.get("facts", {}).get("rounds", 1) != 1] == []
-    handed = Counter(line["request_id"] for line in named if line.get("method", "").endswith("/ReceiveSmallPacks"))
-    assert max(handed.values(), default=1) == 1

@@ -16,6 +16,7 @@ from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.peer.small_packs import CALLS_MAX, COMPANY_MIN, METHOD, SmallPacks
 from meshnode.ports import PushOutcome, TransportReply, TransportRequest
 from meshnode.rpc.cluster import small_packs
+from meshnode.telemetry.logs import bound
 from meshnode.v1 import transport_pb2 as pb
 from meshnode.wire.transport import CHUNK_BYTES_MAX, SMALL_PACKS_MAX
 from tests.adapters.peer.test_remote_transport import REQUEST, remote_of
@@ -267,3 +268,24 @@ async def test_a_senseless_answer_leaves_the_outcome_unknown(answer: list[bytes]
     packs = SmallPacks(Stream(), LimitSettings(), lambda _: pb.TransportHeader())
     with pytest.raises(OutcomeUnknown, match="senseless"):
         await packs.receive(N2, REQUEST, b"push")
+
+
+async def test_a_call_has_the_request_id_of_a_push_only_where_that_is_alone_in_it(caplog) -> None:
+    async def hand_over(number: int) -> None:
+        with bound(request_id=f"r{number}"):
+            await push(remote, b"%d" % number, f"project/repo{number}")
+
+    def calls() -> list[str]:
+        return [one.fields["request_id"] for one in caplog.records if one.name == "meshnode.access"]
+
+    caplog.set_level("INFO", "meshnode.access")
+    leader = Leader()
+    leader.may_answer.set()
+    async with remote_of(leader) as (remote, _):
+        await hand_over(0)
+        await until(calls)
+        await asyncio.gather(hand_over(1), hand_over(2))
+        await until(lambda: len(calls()) > 1)
+    alone, together = calls()
+    assert alone == "r0"
+    assert together not in {"r0", "r1", "r2"}
