@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from copy import deepcopy
 from dataclasses import replace
@@ -21,6 +22,7 @@ from meshnode.core.scrub import Verdict
 from meshnode.engine.replica import scrubber
 from meshnode.git.memory.disk import MemoryReplica
 from meshnode.ports import Put, RepairProgress, ScrubReport, Trouble, WriteResult
+from meshnode.telemetry.logs import CONTEXT, bound
 from tests.sim.held_calls import held
 from tests.sim.memory_cluster import MAIN, MemoryCluster
 from tests.sim.virtual_time import run_virtual
@@ -684,3 +686,26 @@ def test_doubts_behind_a_long_scrub_are_one_look_and_their_wait_puts_off_no_late
         assert B in (await replica_of(cluster, "n3")).objects
 
     play(story)
+
+
+def test_damage_is_logged_under_the_id_of_the_read_that_met_it() -> None:
+    request_ids = []
+
+    def note(record: logging.LogRecord) -> bool:
+        if record.msg == "replica_damaged":
+            request_ids.append(CONTEXT["request_id"].get())
+        return True
+
+    async def story(cluster: MemoryCluster) -> None:
+        key = await key_of(cluster)
+        lose_object(await replica_of(cluster, "n3"))
+        with bound(request_id="r1"):
+            cluster.engine("n3").scrubber.doubt(key, "a read failed")
+        await cluster.clock.sleep(5_000)
+
+    logging.getLogger("meshnode.engine").addFilter(note)
+    try:
+        play(story)
+    finally:
+        logging.getLogger("meshnode.engine").removeFilter(note)
+    assert request_ids == ["r1"]

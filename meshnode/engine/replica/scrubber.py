@@ -133,12 +133,12 @@ class Scrubber:
 
     def doubt(self, key: ReplicaKey, reason: str) -> None:
         """Have a replica looked at whose objects could not be read. That may be the reader's fault, who asked for what no
-        reference leads to: so a replica is not read over and over for it.
+        reference leads to: so a replica is not read over and over for it. What is found is logged under the id of that read.
         """
         if self._activity.is_damaged(key) or key in self._running or key in self._doubted or not self._may_look(key):
             return
         log.warning("replica_doubted", extra={"repository": key.repository, "reason": reason})
-        task = self._supervisor.spawn_apart("scrub-doubted", self._follow_doubt(key, reason))
+        task = self._supervisor.spawn("scrub-doubted", self._follow_doubt(key, reason))
         self._doubted.add(key)
         task.add_done_callback(lambda _: self._doubted.discard(key))
 
