@@ -6,7 +6,8 @@
     the last reader leaves before its end --> git ends, the file is gone
 
 The file is unlinked before it is written, so nothing of it outlives the process. What a slow reader has not taken lies in
-the file and not in memory, and git is done at its own pace.
+the file and not in memory, and git is done at its own pace. Where the disk takes no more, the rest goes to those who read already,
+a chunk at a time and at the pace of the slowest.
 
 Rule: an answer is for those alone who may have it anyway: each request was let in and verified by itself, and finds an
 answer only at the very snapshot that it was verified at.
@@ -23,7 +24,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Protocol
 
-from meshnode.base.errors import Overloaded
+from meshnode.base.errors import MeshError
 from meshnode.config import LimitSettings
 from meshnode.git.disk.files import on_disk
 from meshnode.git.disk.layout import alternates_of
@@ -38,7 +39,7 @@ PARTS: Final = 4
 """An answer of more than this part of the room is for one reader alone: it would push out all others."""
 ALTERNATES_MAX: Final = 16
 RETRY_S: Final = 60.0
-"""How long answers are made for one reader alone after the disk was full."""
+"""How long answers are made for one reader alone after the disk refused one."""
 
 
 def _open_nameless(directory: Path) -> int:
@@ -81,7 +82,7 @@ class SharedAnswers:
         self._answers: dict[Hashable, _Answer] = {}
         self._read_out: set[_Answer] = set()
         """Nobody else gets them, and somebody still reads them: they take their room until then."""
-        self._full_until_s = 0.0
+        self._alone_until_s = 0.0
 
     async def stream(
         self,
@@ -95,7 +96,7 @@ class SharedAnswers:
         """Yield the answer to `key` at a snapshot, in chunks of at most `chunk_bytes`. `expect_bytes` tells about how long
         it will be.
 
-        Raises what the maker raises, for everyone who waits for its answer; Overloaded where the disk is full.
+        Raises what the maker raises, for everyone who waits for its answer.
         """
         key = (self._era(), key)
         answer = self._find(key, snapshot)
@@ -108,14 +109,12 @@ class SharedAnswers:
                 async for chunk in chunks:
                     yield chunk
             return
-        answer.readers += 1
+        reader = answer.join()
         try:
-            at = 0
-            while chunk := await answer.read(at, chunk_bytes):
-                at += len(chunk)
+            while chunk := await answer.read(reader, chunk_bytes):
                 yield chunk
         finally:
-            answer.readers -= 1
+            answer.leave(reader)
             if not answer.readers:
                 self._read_out.discard(answer)
                 answer.close_if_unused()
@@ -125,7 +124,7 @@ class SharedAnswers:
 
     def _find(self, key: Hashable, snapshot: object) -> _Answer | None:
         answer = self._answers.get(key)
-        if answer is None or answer.snapshot is not snapshot or answer.has_failed:
+        if answer is None or answer.snapshot is not snapshot or not answer.takes_readers:
             return None
         self._count("shared")
         return answer
@@ -141,7 +140,7 @@ class SharedAnswers:
         return answer
 
     def _has_room(self, size_bytes: int) -> bool:
-        if asyncio.get_running_loop().time() < self._full_until_s:
+        if asyncio.get_running_loop().time() < self._alone_until_s:
             return False
         idle = [key for key, answer in self._answers.items() if answer.is_whole and not answer.readers]
         while idle and not self._fits(size_bytes):
@@ -155,8 +154,8 @@ class SharedAnswers:
 
     def _ended(self, key: Hashable, answer: _Answer) -> None:
         loop = asyncio.get_running_loop()
-        if answer.met_full_disk:
-            self._full_until_s = loop.time() + RETRY_S
+        if not answer.is_kept:
+            self._alone_until_s = loop.time() + RETRY_S
         if answer.is_whole and self._answers.get(key) is answer:
             answer.timer = loop.call_later(KEPT_S, self._forget, key, answer)
         else:
@@ -180,15 +179,21 @@ class _Answer:
 
     def __init__(self, snapshot: object, size_bytes: int, open_file: Callable[[], int]) -> None:
         self.snapshot = snapshot
-        self.readers = 0
+        self.readers: dict[object, int] = {}
+        """How far each has read."""
         self.timer: asyncio.TimerHandle | None = None
         """Ends the time for which the answer is kept."""
         self._expected_bytes = size_bytes
         self.is_whole = False
         self.is_forgotten = False
+        self.is_kept = True
+        """Whether the store has taken all of it so far."""
         self._store = _Store(open_file)
+        self._made_bytes = 0
+        self._last = b""
+        """The last chunk that was made, where it is not in the store."""
         self._is_over = False
-        self._grown = asyncio.Event()
+        self._changed = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     @property
@@ -197,30 +202,44 @@ class _Answer:
         return max(self._expected_bytes, self._store.size)
 
     @property
-    def has_failed(self) -> bool:
-        """Whether it ended as something that nobody else should get."""
-        return self._is_over and not self.is_whole
-
-    @property
-    def met_full_disk(self) -> bool:
-        """Whether there was no room to keep it."""
-        return self._store.is_full
+    def takes_readers(self) -> bool:
+        """Whether one who comes now can have all of it, and should."""
+        return self.is_whole or (self.is_kept and not self._is_over)
 
     def begin(self, maker: Maker, on_end: Callable[[_Answer], None]) -> None:
         """Have it made."""
         # Owned by its readers: the last one that leaves early ends it and waits for that.
         self._task = asyncio.create_task(self._make(maker, on_end), name="shared answer")
 
-    async def read(self, at: int, size: int) -> bytes:
-        """Some of it from `at` on; b"" at its end. Raises what ended it early."""
-        while at >= self._store.size and not self._is_over:
-            await self._grown.wait()
+    def join(self) -> object:
+        """Add a reader, at the beginning."""
+        reader = object()
+        self.readers[reader] = 0
+        return reader
+
+    def leave(self, reader: object) -> None:
+        """Remove a reader."""
+        del self.readers[reader]
+        self._wake()
+
+    async def read(self, reader: object, size: int) -> bytes:
+        """Return a reader's next bytes, at most `size`; b"" at the end. Raises what ended the answer early."""
+        at = self.readers[reader]
+        while at >= self._made_bytes and not self._is_over:
+            await self._changed.wait()
+        if at >= self._made_bytes:
+            assert self._task is not None
+            await asyncio.wait({self._task})
+            self._task.result()
+            return b""
         if at < self._store.size:
-            return await self._store.read(at, size)
-        assert self._task is not None
-        await asyncio.wait({self._task})
-        self._task.result()
-        return b""
+            chunk = await self._store.read(at, size)
+        else:
+            chunk = self._last[at - self._made_bytes :][:size]
+        self.readers[reader] += len(chunk)
+        if not self.is_kept:
+            self._wake()
+        return chunk
 
     async def stop(self) -> None:
         """End what makes it."""
@@ -237,18 +256,31 @@ class _Answer:
         try:
             async with contextlib.aclosing(maker.chunks()) as chunks:
                 async for chunk in chunks:
-                    await self._store.write(chunk)
+                    await self._add(chunk)
                     self._wake()
-            self.is_whole = maker.is_whole()
+            self.is_whole = self.is_kept and maker.is_whole()
         finally:
             self._is_over = True
             on_end(self)
             self.close_if_unused()
             self._wake()
 
+    async def _add(self, chunk: bytes) -> None:
+        if self.is_kept:
+            try:
+                await self._store.write(chunk)
+            except MeshError:
+                self.is_kept = False
+        if not self.is_kept:
+            while any(at < self._made_bytes for at in self.readers.values()):
+                await self._changed.wait()
+            self._store.close()
+            self._last = chunk
+        self._made_bytes += len(chunk)
+
     def _wake(self) -> None:
-        self._grown.set()
-        self._grown = asyncio.Event()
+        self._changed.set()
+        self._changed = asyncio.Event()
 
 
 class _Store:
@@ -256,7 +288,6 @@ class _Store:
 
     def __init__(self, open_file: Callable[[], int]) -> None:
         self.size = 0
-        self.is_full = False
         self._open_file = open_file
         self._small = bytearray()
         self._file: int | None = None
@@ -272,15 +303,11 @@ class _Store:
     __del__ = close
 
     async def write(self, data: bytes) -> None:
-        """Append. Raises Overloaded where the disk is full."""
+        """Append; after an error it is as before. Raises as `on_disk`."""
         if self._file is None and self.size + len(data) <= SMALL_BYTES:
             self._small += data
         else:
-            try:
-                await on_disk(self._write, data)
-            except Overloaded:
-                self.is_full = True
-                raise
+            await on_disk(self._write, data)
             self._small.clear()
         self.size += len(data)
 

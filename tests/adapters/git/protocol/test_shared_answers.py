@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import gc
 import os
 import threading
@@ -14,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from meshnode.base.errors import Corrupt, Overloaded
-from meshnode.git.protocol.shared_answers import ANSWERS_MAX, KEPT_S, RETRY_S, SMALL_BYTES, SharedAnswers, packs_bytes
+from meshnode.base.errors import Corrupt
+from meshnode.git.protocol.shared_answers import ANSWERS_MAX, KEPT_S, SMALL_BYTES, SharedAnswers, packs_bytes
 from tests.adapters.git.processes import descriptors
 from tests.sim.virtual_time import run_virtual
 
@@ -273,16 +274,54 @@ async def test_nobody_reads_the_file_before_it_has_what_was_in_memory(
     assert await whole(second) == await whole(first) == bytes(SMALL_BYTES)
 
 
-async def test_a_full_disk_is_told_and_the_next_ones_have_answers_of_their_own() -> None:
-    site = Site(Path("/"), open_file=lambda _: os.open("/dev/full", os.O_RDWR))
-    making = Making(b"x", bytes(SMALL_BYTES))
+PIECES = [bytes([number]) * (SMALL_BYTES * 2 // 3) for number in range(8)]
+
+
+def refuse_from(monkeypatch, at_min: int, number: int) -> None:
+    write = os.pwrite
+
+    def refusing(file: int, data: bytes, at: int) -> int:
+        if at >= at_min:
+            raise OSError(number, os.strerror(number))
+        return write(file, data[: at_min - at], at)
+
+    monkeypatch.setattr(os, "pwrite", refusing)
+
+
+@pytest.mark.parametrize("number", [errno.ENOSPC, errno.EROFS, errno.EIO])
+@pytest.mark.parametrize("at_min", [0, 5 * SMALL_BYTES // 2])
+async def test_a_disk_that_refuses_breaks_no_answer_and_the_next_ones_have_their_own(
+    tmp_path, monkeypatch, number, at_min
+) -> None:
+    refuse_from(monkeypatch, at_min, number)
+    site, making = Site(tmp_path), Making(*PIECES)
+    readers = [site.ask(making) for _ in range(3)]
+    begun = [await anext(reader) for reader in readers]
     making.may_go_on.set()
-    with pytest.raises(Overloaded):
-        await whole(site.ask(making))
-    assert making.is_ended
+    rests = await asyncio.gather(*map(whole, readers))
+    assert [first + rest == b"".join(PIECES) for first, rest in zip(begun, rests, strict=True)] == [True] * 3
     assert await whole(site.ask(Making(b"direct"))) == b"direct"
-    assert site.counted == ["made", "alone"]
-    assert RETRY_S > 0
+    assert site.counted == ["made", "shared", "shared", "alone"]
+
+
+async def test_what_is_not_kept_waits_for_the_slowest_until_that_one_leaves_and_nobody_joins(
+    tmp_path, monkeypatch
+) -> None:
+    refuse_from(monkeypatch, 2 * len(PIECES[0]), errno.ENOSPC)
+    site, making, before = Site(tmp_path), Making(*PIECES), descriptors()
+    quick, slow = site.ask(making), site.ask(making)
+    taken, slow_bytes = await anext(quick), len(await anext(slow))
+    making.may_go_on.set()
+    rest = asyncio.create_task(whole(quick))
+    while slow_bytes < 3 * len(PIECES[0]):
+        slow_bytes += len(await anext(slow))
+    assert descriptors() <= before, "the room is given back"
+    assert await whole(site.ask(Making(b"late"))) == b"late"
+    for _ in range(100):
+        await asyncio.sleep(0)
+    assert not making.is_ended
+    await slow.aclose()
+    assert taken + await rest == b"".join(PIECES)
 
 
 async def test_two_who_ask_first_at_once_have_one_answer_made() -> None:
