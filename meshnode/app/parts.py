@@ -39,7 +39,6 @@ from meshnode.engine.node import NodeEngine, World
 from meshnode.engine.orders.backups import BackupReports
 from meshnode.engine.orders.key_rotation import KeyRotation
 from meshnode.engine.replica.replicas import Disk
-from meshnode.engine.replica.usage import disk_space_of
 from meshnode.engine.write.pack_admission import PackAdmission
 from meshnode.git.build.merge_processes import MergeProcesses
 from meshnode.git.build.merges import GitMerges
@@ -115,6 +114,7 @@ class NodeParts:
         self.diffs = DiffProcesses(commands, layout, deadline_ms=DEADLINE_MS, niceness=NICENESS)
         stores = open_stores(config.node.data, commands, config.push, config.replication, objects=self.objects)
         self.replicas = stores.replicas
+        self.replicas.reserve.wanted_bytes = lambda: config.limits.disk_reserve_bytes
         self.remotes = GitRemotes(
             web=Web(
                 policy=AddressPolicy.of(config.imports.allowed_networks),
@@ -150,11 +150,12 @@ class NodeParts:
                         config.limits,
                         self.metrics.count_clone,
                         era=lambda: self.engine.activity.copies_set_aside,
+                        free_bytes=lambda: self.replicas.reserve.free_bytes,
                     ),
                 ),
                 make_peers=self._make_peers,
                 remotes=self.remotes,
-                disk_space=disk_space_of(config.node.data),
+                disk_space=self.replicas.reserve.look,
                 disk_beat=Pulse(config.node.data).beat,
                 catalog_ping=catalog.ping if isinstance(catalog, RemoteCatalog) else None,
                 positions=self._positions,

@@ -42,6 +42,7 @@ RANGES: Final[dict[str, tuple[int, int]]] = {
     "limits.queue_wait_ms": (0, 3_600_000),
     "limits.fetch_ms_max": (1_000, _DAY_MS),
     "limits.clone_cache_bytes": (0, 1 << 44),
+    "limits.disk_reserve_bytes": (0, 1 << 44),
     "limits.query_memory_bytes_max": (0, 1 << 44),
     "limits.push_ms_max": (1_000, _DAY_MS),
     "limits.unary_ms_max": (100, 3_600_000),

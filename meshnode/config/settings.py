@@ -173,6 +173,9 @@ class LimitSettings:
     clone_cache_bytes: int = 1 << 30
     """Disk for packs that are kept a minute for others who clone the same; one over a quarter of it is made for each who
     asks. 0: each clone has its own."""
+    disk_reserve_bytes: int = 256 << 20
+    """Room that new objects and references may not take, at most a tenth of the disk: with it a full node still applies what it
+    has voted for, is read from, and deletes. 0: none."""
     query_memory_bytes_max: int = 2 << 30
     """Memory of one git process that makes a diff, blame, archive or merge for the API; what needs more is refused. 0: any."""
     push_ms_max: int = 3_600_000

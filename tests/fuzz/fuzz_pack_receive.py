@@ -12,6 +12,7 @@ from typing import Any, cast
 from hypothesis import strategies as st
 
 from meshnode.base.errors import Corrupt, InvalidRequest, Overloaded
+from meshnode.git.disk.reserve import DiskReserve
 from meshnode.git.replica.journal import find_complete_pack, pack_id_of
 from meshnode.git.replica.quarantine import Quarantine
 from meshnode.git.replica.receive import GitReceive
@@ -28,6 +29,7 @@ class _Replicas:
 
     def __init__(self, path: Path) -> None:
         self._path: Path | None = path
+        self.reserve = DiskReserve(path, lambda: 0)
 
     def quarantine(self, *_: object) -> Path | None:
         return self._path

@@ -8,12 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import MeshError, RepositoryNotFound
@@ -36,23 +34,13 @@ FIRST_PART: Final = 20
 """A starting node has better things to do, but plans should not wait for a whole interval."""
 ROOM_BYTES_MIN: Final = 32 << 20
 """With less a disk counts as full before a write has failed."""
-FILES_MIN: Final = 100
-"""A file system that can make fewer files has no room, whatever bytes are free."""
 ROOM_LOOK_MS: Final = 5_000
+_NO_ROOM: Final = (
+    "its disk has no room, or had none within the last minute; see `df`, `df -i` and limits.disk_reserve_bytes"
+)
 
 DiskSpace = Callable[[], tuple[int, int]]
-"""Size of the file system that holds the replicas, and what is free, in bytes. Blocking."""
-
-
-def disk_space_of(path: Path) -> DiskSpace:
-    """Look at the file system of a path."""
-
-    def look() -> tuple[int, int]:
-        found = os.statvfs(path)
-        lacks_files = found.f_files > 0 and 0 <= found.f_favail < FILES_MIN  # some count none, or say -1
-        return found.f_blocks * found.f_frsize, 0 if lacks_files else found.f_bavail * found.f_frsize
-
-    return look
+"""Size of the file system that holds the replicas, and what is free for them, in bytes. Blocking."""
 
 
 @dataclass(kw_only=True)
@@ -74,7 +62,7 @@ class UsageReporter:
 
     def _warnings(self) -> list[str]:
         is_full = self.replicas.activity.is_full()
-        return ["its disk has no room, or had none within the last minute; see `df` and `df -i`"] if is_full else []
+        return [_NO_ROOM] if is_full else []
 
     async def _watch_room(self, disk_space: DiskSpace) -> None:
         while True:

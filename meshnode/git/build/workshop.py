@@ -199,6 +199,7 @@ class GitWorkshop:
                     if spool is None:
                         with disk_errors():
                             spool = TemporaryFile(dir=await self.directory())  # noqa: SIM115 - closed below, and has no name
+                    await self.replicas.reserve.take(len(data))
                     await on_disk(spool.write, bytes(data))
                     data.clear()
             if spool is None:

@@ -18,7 +18,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
-from meshnode.base.errors import FILE_FAILED, NO_SPACE, Corrupt, MeshError, Overloaded
+from meshnode.base.errors import FILE_FAILED, NO_SPACE, Corrupt, Fact, MeshError, Overloaded
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.threads import in_thread
@@ -36,9 +36,9 @@ _LISTED_MIN: Final = 8
 _FULL: Final = {errno.ENOSPC, errno.EDQUOT}
 
 
-def disk_full() -> Overloaded:
+def disk_full(**fields: Fact) -> Overloaded:
     """The error of a write that found no space."""
-    return Overloaded(NO_SPACE, retry_after_ms=RETRY_FULL_MS)
+    return Overloaded(NO_SPACE, retry_after_ms=RETRY_FULL_MS, **fields)
 
 
 class disk_errors:  # noqa: N801 - used as a function is, six times for a write

@@ -70,15 +70,18 @@ class SharedAnswers:
         *,
         open_file: Callable[[Path], int] = _open_nameless,
         era: Callable[[], int] = lambda: 0,
+        free_bytes: Callable[[], int | None] = lambda: None,
     ) -> None:
         """`limits.clone_cache_bytes` bounds all answers together, by what they are expected to take; 0 shares nothing.
 
         `count` is told of each request: "made", "shared" or "alone". `era` grows when a damaged copy goes: a fork's answer may have its bytes.
+        Of `free_bytes`, where that is known, answers take half at most: writes need the same disk.
         """
         self._open_file = partial(open_file, directory)
         self._limits = limits
         self._count = count
         self._era = era
+        self._free_bytes = free_bytes
         self._answers: dict[Hashable, _Answer] = {}
         self._read_out: set[_Answer] = set()
         """Nobody else gets them, and somebody still reads them: they take their room until then."""
@@ -149,8 +152,10 @@ class SharedAnswers:
 
     def _fits(self, size_bytes: int) -> bool:
         there = [*self._answers.values(), *self._read_out]
-        taken = sum(answer.size_bytes for answer in there)
-        return taken + size_bytes <= self._limits.clone_cache_bytes and len(there) < ANSWERS_MAX
+        wanted, free = size_bytes + sum(answer.size_bytes for answer in there), self._free_bytes()
+        if free is not None and wanted > free // 2:
+            return False
+        return wanted <= self._limits.clone_cache_bytes and len(there) < ANSWERS_MAX
 
     def _ended(self, key: Hashable, answer: _Answer) -> None:
         loop = asyncio.get_running_loop()

@@ -135,6 +135,7 @@ class GitIngest:
         self.checksum = (self.checksum + chunk[-length:])[-length:]
         if self._gate is not None and not (chunk := self._gate.admit(chunk)):
             return
+        await self._quarantine.replicas.reserve.take(len(chunk))
         try:
             await self._input.write(chunk)
         except BrokenPipeError as error:

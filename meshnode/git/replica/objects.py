@@ -17,6 +17,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import disk_full, on_disk
 from meshnode.git.disk.layout import alternates_of
+from meshnode.git.disk.reserve import ROUND_BYTES
 from meshnode.git.process.failure import has_unread, lacks_space
 from meshnode.git.process.queries import FROM_OBJECTS_ALONE
 from meshnode.git.protocol.advertisement import resolve
@@ -124,6 +125,7 @@ class GitPackStore:
         else:
             await in_background(len(pack.data) // _BYTES_PER_ITEM, check_whole, pack, object_format)
             self._foreign.offer(key, round_id, pack)
+        await self._replicas.reserve.take(len(pack.data) + len(pack.index) + ROUND_BYTES)
         self._replicas.hold_pack(key, round_id, pack)
 
     async def read_small(

@@ -187,6 +187,7 @@ class _Growing:
         self.path = quarantine.packs / name
         self.size = 0
         self.descriptor = -1
+        self._reserve = quarantine.replicas.reserve
         self._held_back = held_back
         self._hash = _new_hash(quarantine.object_format)
         self._unhashed = b""
@@ -194,6 +195,7 @@ class _Growing:
         self._gathered = 0
 
     async def append(self, chunk: bytes) -> None:
+        await self._reserve.take(len(chunk))
         self._pieces.append(bytes(chunk))
         self._gathered += len(chunk)
         self.size += len(chunk)

@@ -30,6 +30,7 @@ from meshnode.git.disk.files import disk_errors, on_disk, read_file
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_files import STATE
 from meshnode.git.disk.redo_log import RedoLog
+from meshnode.git.disk.reserve import DiskReserve
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.orphans import end_orphans
 from meshnode.git.replica.former_tips import FormerTips
@@ -72,6 +73,7 @@ class ReplicaFiles:
         self.layout = Layout(data)
         self.last_run = LastRunNotes(self.layout)
         self.redo = RedoLog(self.layout, self.last_run.mark, join_packs)
+        self.reserve = DiskReserve(data, self.redo.owed_bytes)
         self.commands = commands
         self.step = step
         self.snapshots = SnapshotCache()

@@ -20,6 +20,7 @@ from meshnode.config import PushSettings, ReplicationSettings
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import ReplicaKey, Round, WriteKind
 from meshnode.git.disk.files import disk_errors, on_disk, sync_directory, write_durable
+from meshnode.git.disk.reserve import ROUND_BYTES, adds_references
 from meshnode.git.disk.threads import finish_once_begun
 from meshnode.git.process.command import GitCommands
 from meshnode.git.replica.aside import list_aside, move_aside, put_back, tidy_directories
@@ -257,6 +258,8 @@ class GitReplicaStore:
         check_preparable(state, parent, round_)
         key = round_.key
         try:
+            if not round_.has_pack and adds_references(round_):  # objects were counted as they came
+                await self._replicas.reserve.take(ROUND_BYTES)
             if await self._small.prepare(round_, is_first=state is None):
                 pass
             elif state is None:

@@ -84,6 +84,7 @@ class GitUnpacker:
                     raise beyond_limit(
                         "the archive is too large", setting="push.pack_bytes_max", bytes_max=self._push.pack_bytes_max
                     )
+                await self._replicas.reserve.take(len(piece))
                 await on_disk(file.write, piece)
         finally:
             await on_disk(file.close)

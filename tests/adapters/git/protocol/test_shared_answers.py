@@ -53,9 +53,7 @@ class Making:
 class Site:
     """Shared answers, with what was counted."""
 
-    def __init__(
-        self, directory: Path = Path("/nowhere"), bytes_max: int = 1 << 30, **options: Callable[[Path], int]
-    ) -> None:
+    def __init__(self, directory: Path = Path("/nowhere"), bytes_max: int = 1 << 30, **options: Callable) -> None:
         self.counted: list[str] = []
         self.limits: Any = SimpleNamespace(clone_cache_bytes=bytes_max)
         self.answers = SharedAnswers(directory, self.limits, self.counted.append, **options)
@@ -322,6 +320,16 @@ async def test_what_is_not_kept_waits_for_the_slowest_until_that_one_leaves_and_
     assert not making.is_ended
     await slow.aclose()
     assert taken + await rest == b"".join(PIECES)
+
+
+@pytest.mark.parametrize(("free", "counted"), [(None, "made"), (8 << 20, "made"), ((8 << 20) - 1, "alone")])
+async def test_answers_leave_half_of_what_is_free_to_writes(free, counted) -> None:
+    site = Site(free_bytes=lambda: free)
+    first = site.ask(Making(b"first", b""), "one", size=2 << 20)
+    assert await anext(first) == b"first"
+    assert await whole(site.ask(Making(b"second"), "other", size=2 << 20)) == b"second"
+    assert site.counted == ["made", counted]
+    await first.aclose()
 
 
 async def test_two_who_ask_first_at_once_have_one_answer_made() -> None:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from types import SimpleNamespace
 
 import pytest
 
 from meshnode.config import RebalanceSettings
 from meshnode.engine.ground.activity import NodeActivity
-from meshnode.engine.replica.usage import FILES_MIN, ROOM_BYTES_MIN, UsageReporter, disk_space_of
+from meshnode.engine.replica.usage import ROOM_BYTES_MIN, UsageReporter
 
 
 async def end_of_the_look(_ms: int) -> None:
@@ -37,13 +36,3 @@ async def test_what_is_free_is_looked_at(space: tuple[int, int], *, is_full: boo
         await kept["room"]()
     assert activity.is_full() is is_full
     assert ["its disk has no room" in warning for warning in activity.warnings()] == [True] * is_full
-
-
-@pytest.mark.parametrize(
-    ("files", "files_left", "free"),
-    [(9_000, FILES_MIN, 5_120), (9_000, FILES_MIN - 1, 0), (0, 0, 5_120), (9_000, -1, 5_120)],
-)
-def test_a_file_system_without_inodes_has_no_room(files, files_left, free, tmp_path, monkeypatch) -> None:
-    found = SimpleNamespace(f_frsize=512, f_blocks=20, f_bavail=10, f_files=files, f_favail=files_left)
-    monkeypatch.setattr(os, "statvfs", lambda _: found)
-    assert disk_space_of(tmp_path)() == (10_240, free)
