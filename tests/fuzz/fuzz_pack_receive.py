@@ -29,7 +29,7 @@ class _Replicas:
 
     def __init__(self, path: Path) -> None:
         self._path: Path | None = path
-        self.reserve = DiskReserve(path, lambda: 0)
+        self.reserve = DiskReserve(path, lambda: (0, 0))
 
     def quarantine(self, *_: object) -> Path | None:
         return self._path

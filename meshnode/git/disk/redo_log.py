@@ -90,9 +90,9 @@ class RedoLog:
         """Whether so much was logged since the last `turn` that the next one must not wait: in all, or of one replica."""
         return self._segments.open_bytes() >= BYTES_MAX // 4 or self.deferred.is_turn_due()
 
-    def owed_bytes(self) -> int:
-        """The most that its entries will yet take of the disk: their files, and an entry more where packs are joined."""
-        return 2 * self._segments.size_bytes()
+    def owed(self) -> tuple[int, int]:
+        """The most bytes and inodes that its entries will yet take: their files, and an entry more where packs are joined. Blocking."""
+        return 2 * self._segments.size_bytes(), self._segments.count_names()
 
     def holds(self, key: ReplicaKey | None = None) -> bool:
         """Whether the log has something of a replica; of None: anything at all."""

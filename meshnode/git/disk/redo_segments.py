@@ -95,6 +95,11 @@ class Segments:
         """What this run has appended and not removed."""
         return self._size_bytes
 
+    def count_names(self) -> int:
+        """How many files its entries name; one that several of its files name counts for each."""
+        with self._lock:
+            return sum([len(names) for segment in self._all for names in segment.names.values()])
+
     def open_bytes(self) -> int:
         """What was appended since `close`."""
         current = self._current

@@ -40,10 +40,10 @@ def adds_references(round_: Round) -> bool:
 class DiskReserve:
     """The room of the file system that a data directory lies on."""
 
-    def __init__(self, path: Path, owed_bytes: Callable[[], int]) -> None:
-        """`owed_bytes` tells how much is yet to be written for rounds that were voted for."""
+    def __init__(self, path: Path, owed: Callable[[], tuple[int, int]]) -> None:
+        """`owed` tells how many bytes and files are yet to be written for rounds that were voted for."""
         self._path = path
-        self._owed_bytes = owed_bytes
+        self._owed = owed
         self.wanted_bytes: Callable[[], int] = lambda: 0
         """How large the reserve is to be; 0: there is none, and nothing is refused here."""
         self.free_bytes: int | None = None
@@ -56,8 +56,9 @@ class DiskReserve:
         found, wanted = os.statvfs(self._path), self.wanted_bytes()
         total, free, files_min = found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize, FILES_MIN
         if wanted:
-            free = max(0, free - min(wanted, total // PARTS) - self._owed_bytes())
-            files_min = max(FILES_MIN, min(RESERVED_FILES, found.f_files // PARTS))
+            owed_bytes, owed_files = self._owed()
+            free = max(0, free - min(wanted, total // PARTS) - owed_bytes)
+            files_min = max(FILES_MIN, min(RESERVED_FILES, found.f_files // PARTS)) + owed_files
         if found.f_files > 0 and 0 <= found.f_favail < files_min:  # some count none, or say -1
             free = 0
         self.free_bytes = free if total else None

@@ -73,7 +73,7 @@ class ReplicaFiles:
         self.layout = Layout(data)
         self.last_run = LastRunNotes(self.layout)
         self.redo = RedoLog(self.layout, self.last_run.mark, join_packs)
-        self.reserve = DiskReserve(data, self.redo.owed_bytes)
+        self.reserve = DiskReserve(data, self.redo.owed)
         self.commands = commands
         self.step = step
         self.snapshots = SnapshotCache()

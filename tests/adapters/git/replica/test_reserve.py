@@ -46,7 +46,7 @@ def system(monkeypatch) -> FileSystem:
 
 
 def reserve_of(wanted: int = RESERVE, owed: int = 0) -> DiskReserve:
-    reserve = DiskReserve(Path(), lambda: owed)
+    reserve = DiskReserve(Path(), lambda: (owed, 0))
     reserve.wanted_bytes = lambda: wanted
     return reserve
 
@@ -134,6 +134,14 @@ async def test_what_the_log_has_yet_to_write_is_not_free(node, system) -> None:
     assert node.replicas.reserve.look()[1] == system.free - RESERVE - 2 * logged
     node.replicas.redo.checkpoint()
     assert node.replicas.reserve.look()[1] == system.free - RESERVE
+
+
+async def test_nor_are_the_inodes_of_its_files(node, system) -> None:
+    node.replicas.redo.checkpoint()
+    system.files, system.files_left = 1 << 20, RESERVED_FILES + 2
+    assert node.replicas.reserve.look()[1]
+    await node.vote()  # record, pack and index
+    assert not node.replicas.reserve.look()[1]
 
 
 async def test_a_full_node_applies_what_it_has_voted_for_and_deletes(node, system) -> None:
