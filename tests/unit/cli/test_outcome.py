@@ -69,3 +69,15 @@ def test_the_table_names_every_exit_code() -> None:
 
 def test_printable_keeps_letters_of_all_languages() -> None:
     assert printable("größe 大\x00") == "größe 大?"
+
+
+@pytest.mark.parametrize(
+    ("error", "advice"),
+    [
+        (errors.Overloaded(errors.NO_SPACE), "make room"),
+        (errors.QuorumLost(f"quorum lost (n1: {errors.NO_SPACE})"), "make room"),
+        (errors.QuorumLost("quorum lost (n1: not reached)"), "start the missing nodes"),
+    ],
+)
+def test_a_full_disk_is_not_taken_for_a_missing_or_busy_node(error: errors.MeshError, advice: str) -> None:
+    assert advice_of(error).startswith(advice)
