@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from functools import partial
@@ -21,6 +22,7 @@ from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.replica.replica_files import ReplicaFiles
 from meshnode.git.worker.pool import WorkerPool
 from meshnode.ports import ActionKind, NewCommit, Person, TreeAction
+from tests.adapters.git.replica.test_reserve import FileSystem
 from tests.adapters.git.sample import build_repository, git
 
 KEY = ReplicaKey(PartitionId(1), RepositoryId("0" * 32))
@@ -133,6 +135,18 @@ async def test_mailbox_is_bounded_in_bytes_and_in_patches(tmp_path: Path) -> Non
     async with site.workshops.open(KEY, "sha1") as workshop:
         found = await GitPatches(workshop, bytes_max=len(mails)).split(pieces(mails), 3)
         assert [patch.message for patch in found] == [b"commit 2\n", b"commit 3\n", b"commit 4\n"]
+
+
+async def test_a_large_file_is_not_spooled_into_the_reserve_of_the_disk(tmp_path: Path, monkeypatch) -> None:
+    site, system = Site(tmp_path, OperationSettings()), FileSystem()
+    monkeypatch.setattr(os, "statvfs", system)
+    system.free = 1 << 20
+    site.replicas.reserve.wanted_bytes = lambda: system.free
+    async with site.workshops.open(KEY, "sha1") as workshop:
+        with pytest.raises(Overloaded, match="no space left on device"):
+            await workshop.add_blob(pieces(bytes(2 << 20)))
+    await site.workshops.close()
+    assert list(site.incoming.iterdir()) == []
 
 
 async def test_rebase_of_too_many_commits_is_refused(tmp_path: Path) -> None:
