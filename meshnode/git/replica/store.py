@@ -360,6 +360,8 @@ class GitReplicaStore:
                 await on_disk(sync_directory, self._layout.journal(key))  # a rebuild may keep what is still there
 
     async def _replace(self, state: ReplicaState, filling: Filling) -> None:
+        if not state.is_deleted and not self._replicas.is_replica(state.key):
+            await self._replicas.reserve.take(ROUND_BYTES)
         async with self._replicas.changing(state.key):
             await replace_replica(self._replicas, state, filling)
 

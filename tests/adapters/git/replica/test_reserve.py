@@ -14,6 +14,7 @@ from meshnode.base.errors import Overloaded, is_disk_full
 from meshnode.config import PushSettings
 from meshnode.core.round import WriteKind
 from meshnode.git.disk.reserve import FILES_MIN, LOOK_BYTES, RESERVED_FILES, DiskReserve
+from meshnode.git.replica.state import state_at_creation
 from meshnode.git.replica.unpacker import GitUnpacker
 from tests.adapters.git.replica.test_small_steps import Node
 from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, Writes
@@ -168,6 +169,10 @@ async def new_repository(node: Node) -> None:
     await node.store.prepare(Writes(FORK).create())
 
 
+async def new_replica_by_repair(node: Node) -> None:
+    await node.store.replace(state_at_creation(Writes(FORK).create()), {}, None)
+
+
 async def pack_from_a_client(node: Node) -> None:
     await stream(await node.stores.packs.open_ingest(KEY, node.writes.draft().round_id, "sha1"))
 
@@ -192,7 +197,8 @@ async def archive(node: Node) -> None:
 
 
 @pytest.mark.parametrize(
-    "bring", [small_push, new_branch, new_repository, pack_from_a_client, pack_from_a_leader, archive]
+    "bring",
+    [small_push, new_branch, new_repository, new_replica_by_repair, pack_from_a_client, pack_from_a_leader, archive],
 )
 async def test_a_full_node_refuses_what_would_grow_and_keeps_nothing_of_it(node, system, bring) -> None:
     fill(node, system)
