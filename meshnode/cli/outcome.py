@@ -123,9 +123,7 @@ def advice_of(error: MeshError) -> str:
     """What to do about an error."""
     if is_beyond_limit(error):
         return "raise that setting" if "setting" in error.fields else "ask for less at once"
-    if (
-        isinstance(error, (Overloaded, QuorumLost)) and NO_SPACE in error.message
-    ):  # also as the reason of a missing vote
+    if isinstance(error, (Overloaded, QuorumLost)) and NO_SPACE in error.message:  # also as a voter's reason
         return "make room on the nodes that `meshnode cluster status` names, then run the command again"
     return _entry(error)[1]
 
