@@ -55,6 +55,7 @@ class GitPatches:
                 size += len(piece)
                 if size > self.bytes_max:
                     raise beyond_limit("the mailbox is too large", bytes_max=self.bytes_max)
+                await self.workshop.replicas.reserve.take(len(piece))
                 await on_disk(file.write, piece)
             await on_disk(file.flush)
         finally:

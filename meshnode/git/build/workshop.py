@@ -194,12 +194,13 @@ class GitWorkshop:
                         bytes_max=self.settings.bytes_max,
                     )
                 self.count(len(piece))
+                if self.place is not None:  # less stays in memory, and is counted with its round
+                    await self.replicas.reserve.take(len(piece))
                 data += piece
                 if len(data) > INLINE_BYTES_MAX:
                     if spool is None:
                         with disk_errors():
                             spool = TemporaryFile(dir=await self.directory())  # noqa: SIM115 - closed below, and has no name
-                    await self.replicas.reserve.take(len(data))
                     await on_disk(spool.write, bytes(data))
                     data.clear()
             if spool is None:

@@ -137,14 +137,28 @@ async def test_mailbox_is_bounded_in_bytes_and_in_patches(tmp_path: Path) -> Non
         assert [patch.message for patch in found] == [b"commit 2\n", b"commit 3\n", b"commit 4\n"]
 
 
-async def test_a_large_file_is_not_spooled_into_the_reserve_of_the_disk(tmp_path: Path, monkeypatch) -> None:
+async def a_large_file(workshop) -> None:
+    await workshop.add_blob(pieces(bytes(2 << 20)))
+
+
+async def many_files(workshop) -> None:
+    for number in range(100):
+        await workshop.add_blob(pieces(bytes([number]) * 20_000))
+
+
+async def a_mailbox(workshop) -> None:
+    await workshop.patches.split(pieces(b"From 0\n" + bytes(2 << 20)), 1)
+
+
+@pytest.mark.parametrize("bring", [a_large_file, many_files, a_mailbox])
+async def test_what_a_caller_brings_stays_out_of_the_reserve_of_the_disk(tmp_path: Path, monkeypatch, bring) -> None:
     site, system = Site(tmp_path, OperationSettings()), FileSystem()
     monkeypatch.setattr(os, "statvfs", system)
-    system.free = 1 << 20
+    system.free = 10_000
     site.replicas.reserve.wanted_bytes = lambda: system.free
     async with site.workshops.open(KEY, "sha1") as workshop:
         with pytest.raises(Overloaded, match="no space left on device"):
-            await workshop.add_blob(pieces(bytes(2 << 20)))
+            await bring(workshop)
     await site.workshops.close()
     assert list(site.incoming.iterdir()) == []
 

@@ -106,6 +106,16 @@ async def test_many_writes_share_a_look_and_what_others_wrote_is_seen_by_the_nex
         await reserve.take(1)
 
 
+async def test_a_caller_who_leaves_during_a_look_keeps_nobody_waiting(system) -> None:
+    reserve = reserve_of()
+    first, second = (asyncio.create_task(reserve.take(1)) for _ in range(2))
+    await asyncio.sleep(0)
+    first.cancel()
+    await second
+    assert first.cancelled()
+    assert system.looks == 1
+
+
 @pytest.mark.parametrize(
     ("wanted", "total", "error"),
     [(0, GIB, None), (RESERVE, 0, None), (RESERVE, GIB, OSError(errno.EIO, "input/output error"))],
