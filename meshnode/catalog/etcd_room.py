@@ -23,8 +23,8 @@ QUOTA_BYTES: Final = 2 << 30
 """etcd's default; members before 3.6 do not say theirs."""
 WARN_PART: Final = 0.7
 """Share of etcd's quota from which on operators are warned."""
-LONG_HISTORY: Final = 500_000
-"""Revisions that nobody lets pile up who has etcd compacted."""
+HISTORY_PART: Final = 0.25
+"""Share of the quota from which on an etcd should have been compacted once. Revisions do not tell: many writes share one."""
 _STATUS: Final = Method("/etcdserverpb.Maintenance/Status", pb.StatusResponse)
 _RANGE: Final = Method("/etcdserverpb.KV/Range", pb.RangeResponse)
 _ADVICE: Final = "OPERATIONS.md (*The catalog's room*) says what to do"
@@ -39,7 +39,7 @@ class EtcdRoom:
     """0: it does not say."""
     is_full: bool
     is_compacted: bool
-    """False: it has every version that there ever was, and they are many."""
+    """False: it has every version that there ever was, and they take much room."""
 
     def warnings(self) -> tuple[str, ...]:
         """What an operator should know, before it is too late."""
@@ -58,11 +58,12 @@ class EtcdRoom:
 async def read_room(members: EtcdMembers) -> EtcdRoom:
     """Ask a member. Raises CatalogUnavailable; Forbidden where its user may not ask."""
     status = await members.ask(_STATUS, pb.StatusRequest())
+    is_small = status.size_bytes < HISTORY_PART * (status.quota_bytes or QUOTA_BYTES)
     return EtcdRoom(
         size_bytes=status.size_bytes,
         quota_bytes=status.quota_bytes,
         is_full=any("NOSPACE" in error for error in status.errors),
-        is_compacted=status.header.revision < LONG_HISTORY or await _is_compacted(members),
+        is_compacted=is_small or await _is_compacted(members),
     )
 
 

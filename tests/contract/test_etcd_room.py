@@ -39,11 +39,15 @@ async def catalog(small: EtcdCluster) -> AsyncIterator[EtcdCatalog]:
     await opened.close()
 
 
-async def test_a_long_history_is_told_of_until_it_is_compacted(
+async def test_a_large_history_is_told_of_until_it_is_compacted_however_few_its_revisions(
     small: EtcdCluster, catalog: EtcdCatalog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("meshnode.catalog.etcd_room.LONG_HISTORY", 2)
-    revision = await catalog.transact([], [Put("some", b"")])
+    monkeypatch.setattr("meshnode.catalog.etcd_room.QUOTA_BYTES", QUOTA_BYTES)
+    await catalog.transact([], [Put("some", b"")])
+    assert await catalog.room_warnings() == ()
+    for _ in range(QUOTA_BYTES // 3 // VALUE_BYTES):
+        revision = await catalog.transact([], [Put("some", bytes(VALUE_BYTES))])
+    await small.control("defrag")  # its size counts what is committed to its file
     (warning,) = await catalog.room_warnings()
     assert "never been compacted" in warning
     await small.control("compact", str(revision))
