@@ -29,7 +29,7 @@ log = logging.getLogger("meshnode.app")
 FOR_CATALOG: Final = "the certificate for the catalog"
 SILENT_MS: Final = 15_000
 """The catalog is asked every five seconds."""
-ROOM_MS: Final = 30_000
+ROOM_MS: Final = 10_000
 """Time from one look at the catalog's room to the next."""
 RENEWAL_MS: Final = 5_000
 """Time from one look whether a certificate's files have changed to the next."""
@@ -82,13 +82,12 @@ class HealthTelling:
     catalog: CatalogSettings
     metrics: Metrics
     _catalog_warnings: tuple[str, ...] = ()
-    _room_warnings: tuple[str, ...] = ()
 
     def start(self) -> None:
         """Begin; called inside the loop, before anything is served."""
         activity, supervisor, clock = self.engine.activity, self.engine.supervisor, self.engine.world.clock
         follow_certificates(self.certificates, activity=activity, supervisor=supervisor, clock=clock)
-        activity.check_with(lambda: ((), (*self._catalog_warnings, *self._room_warnings, *self._silence())))
+        activity.check_with(lambda: ((), (*self._catalog_warnings, *activity.catalog_room.warnings, *self._silence())))
         if self.catalog.cert_file:
             supervisor.keep("catalog-certificate", self._look_forever)
         supervisor.keep("catalog-room", self._ask_room_forever)
@@ -102,7 +101,7 @@ class HealthTelling:
     async def _ask_room_forever(self) -> None:
         while True:
             try:
-                self._room_warnings = await self.engine.world.catalog.room_warnings()
+                self.engine.activity.catalog_room = await self.engine.world.catalog.room()
             except MeshError as error:  # its silence is told elsewhere
                 log.info("catalog_room_not_known", extra={"error": str(error)})
             await self.engine.world.clock.sleep(ROOM_MS)
@@ -125,6 +124,7 @@ class HealthTelling:
         activity, metrics = self.engine.activity, self.metrics.health
         metrics.set_ready(is_ready=activity.is_ready() and not activity.is_draining() and not activity.problems())
         metrics.set_catalog_silence(self.engine.membership.silence_ms() / 1_000)
+        metrics.set_catalog_full(is_full=activity.is_catalog_full())
         metrics.set_disk_stalled(is_stalled=activity.is_stalled())
         if self.certificates:
             metrics.set_certificate_end(min(one.report().expires_at for one in self.certificates).timestamp())

@@ -27,7 +27,7 @@ from meshnode.catalog.etcd_settings import read_etcd_settings
 from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
 from meshnode.catalog.etcd_watch import watch_range
 from meshnode.config import CatalogSettings
-from meshnode.ports import Compare, Delete, Entry, Put, WatchEvent
+from meshnode.ports import CatalogRoom, Compare, Delete, Entry, Put, WatchEvent
 
 _ANY_KEY: Final = "-"
 """Any key that the user may read; there need not be one."""
@@ -175,12 +175,13 @@ class EtcdCatalog:
             raise CatalogUnavailable("etcd is full and takes no writes", **error.fields) from error
         raise error
 
-    async def room_warnings(self) -> tuple[str, ...]:
+    async def room(self) -> CatalogRoom:
         """What to know about the room that etcd has left; nothing where this user may not ask. See `ports.Catalog`."""
         try:
-            return (await read_room(self._members)).warnings()
+            room = await read_room(self._members)
         except Forbidden:
-            return ()
+            return CatalogRoom()
+        return CatalogRoom(room.is_full, room.warnings())
 
     def watch(self, prefix: str) -> AsyncIterator[WatchEvent]:
         """Yield hints, the first one "" as soon as the watch stands. See `ports.Catalog`."""

@@ -23,7 +23,7 @@ from typing import Final
 from meshnode.base.errors import CatalogUnavailable, NotFound
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.catalog.checks import check_keys, check_range, check_transaction, check_ttl
-from meshnode.ports import Clock, Compare, Delete, Entry, Put, WatchEvent
+from meshnode.ports import CatalogRoom, Clock, Compare, Delete, Entry, Put, WatchEvent
 
 PENDING_EVENTS_MAX: Final = 1_000
 """Hints a watch holds for a slow reader before they become one "anything may have changed"."""
@@ -273,9 +273,9 @@ class MemoryCatalog:
         self._store.close_lease(lease)
         await self._call("close_lease", Moment.AFTER)
 
-    async def room_warnings(self) -> tuple[str, ...]:
+    async def room(self) -> CatalogRoom:
         """Nothing: the room is that of this process."""
-        return ()
+        return CatalogRoom()
 
     async def close(self) -> None:
         """End this client's watches; keys and leases stay, as they do when a node dies."""

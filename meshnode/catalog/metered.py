@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractContextManager
 
-from meshnode.ports import Catalog, Compare, Delete, Entry, Put, WatchEvent
+from meshnode.ports import Catalog, CatalogRoom, Compare, Delete, Entry, Put, WatchEvent
 
 
 class MeteredCatalog:
@@ -49,9 +49,9 @@ class MeteredCatalog:
         with self._request("lease"):
             await self._catalog.close_lease(lease)
 
-    async def room_warnings(self) -> tuple[str, ...]:
+    async def room(self) -> CatalogRoom:
         """What to know about the room that is left."""
-        return await self._catalog.room_warnings()
+        return await self._catalog.room()
 
     async def close(self) -> None:
         """Let the catalog go."""

@@ -25,7 +25,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.catalog.checks import check_keys, check_range, check_transaction, check_ttl
 from meshnode.catalog.sqlite_file import CatalogFile, Changes, boottime_ms
 from meshnode.catalog.sqlite_worker import Worker
-from meshnode.ports import Compare, Delete, Entry, Put, WatchEvent
+from meshnode.ports import CatalogRoom, Compare, Delete, Entry, Put, WatchEvent
 
 POLL_MS: Final = 50
 """How often it is looked for all watches together: one read of 10 microseconds where nothing changed, and a hint soon enough
@@ -129,9 +129,9 @@ class SqliteCatalog:
         """End a lease and remove its keys."""
         await self._writer.ask(lambda file: file.close_lease(lease))
 
-    async def room_warnings(self) -> tuple[str, ...]:
+    async def room(self) -> CatalogRoom:
         """Nothing: the room is that of the disk."""
-        return ()
+        return CatalogRoom()
 
     async def close(self) -> None:
         """End watches, take back what waits, and close the file."""

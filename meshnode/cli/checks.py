@@ -33,6 +33,7 @@ from meshnode.core.cluster import ClusterSettings, decode_settings
 from meshnode.core.keys import CLUSTER, NODES
 from meshnode.core.nodes import Node, decode_node
 from meshnode.git.process.version import GIT_MIN, INSTALL_GIT, parse_version
+from meshnode.ports import Catalog
 from meshnode.presence import is_there
 
 PYTHON_MIN: Final = (3, 11)
@@ -76,6 +77,15 @@ class CatalogContent:
 
     settings: ClusterSettings
     nodes: tuple[Node, ...]
+    is_full: bool
+
+
+CATALOG_FULL: Final = Check(
+    "catalog room",
+    Status.FAIL,
+    "etcd is full: no repository can be written",
+    "compact and defragment it, and disarm its alarm: OPERATIONS.md (*The catalog's room*)",
+)
 
 
 def check_python() -> Check:
@@ -235,7 +245,7 @@ async def check_catalog(settings: CatalogSettings, cluster_id: str) -> tuple[Che
             if entry is None:
                 raise NotFound("the catalog holds no cluster", url=settings.url)
             nodes = tuple(decode_node(found.value) for found in await catalog.range(NODES, limit=_NODES_MAX))
-            content = CatalogContent(decode_settings(entry.value), nodes)
+            content = CatalogContent(decode_settings(entry.value), nodes, await _is_full(catalog))
         finally:
             await catalog.close()
     except NotFound as error:
@@ -251,3 +261,10 @@ async def check_catalog(settings: CatalogSettings, cluster_id: str) -> tuple[Che
         detail = f"{settings.url} holds cluster {found}, not {cluster_id}"
         return Check("catalog", Status.FAIL, detail, "point [catalog] to this cluster's own catalog"), None
     return Check("catalog", Status.OK, f"{settings.url}: cluster {found}, {len(nodes)} nodes"), content
+
+
+async def _is_full(catalog: Catalog) -> bool:
+    try:
+        return (await catalog.room()).is_full
+    except MeshError:  # it has just answered a read, which is all that nodes need of it
+        return False

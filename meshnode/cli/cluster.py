@@ -101,6 +101,7 @@ def status(target: Target, *, is_json: bool) -> None:
                 "repositories_unreadable": answer.repositories_unreadable,
                 "repositories_short_of_copies": answer.repositories_short_of_copies,
                 "complete": answer.complete,
+                "catalog_full": answer.catalog_full,
                 "moves": describe_moves(answer.moves),
                 "nodes": nodes,
                 "round_trips": [describe_round_trip(trip) for trip in answer.round_trips],

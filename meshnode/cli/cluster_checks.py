@@ -9,7 +9,7 @@ from typing import Final
 
 from meshnode.base.errors import MeshError
 from meshnode.cli.backup_status import backup_fact
-from meshnode.cli.checks import Check, Status
+from meshnode.cli.checks import CATALOG_FULL, Check, Status
 from meshnode.cli.client import ask, run_client
 from meshnode.cli.target import Target
 from meshnode.cli.unhealthy import CONDITIONS, STILL_READING, read_unhealthy
@@ -36,7 +36,12 @@ def check_cluster(target: Target, stopped: Collection[str], *, catch_up_s: float
     try:
         status = _read_status(target)
         yield from _check_nodes(status.nodes, stopped)
-        yield _check_repositories(_wait_for_copies(target, catch_up_s, is_few=status.repositories < FEW))
+        repositories = _check_repositories(_wait_for_copies(target, catch_up_s, is_few=status.repositories < FEW))
+        if status.catalog_full:
+            yield CATALOG_FULL
+            if repositories.status is Status.OK:
+                repositories = Check("repositories", Status.OK, "all can be read, and have their copies")
+        yield repositories
         yield _check_backup(status)
     except MeshError as error:
         yield Check("cluster", Status.FAIL, str(error), "look at the nodes that do not answer first")

@@ -22,6 +22,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.cli.checks import (
+    CATALOG_FULL,
     CatalogContent,
     Check,
     Status,
@@ -143,6 +144,8 @@ def _check_one(config_file: Path) -> Iterator[Check]:
     check, content = asyncio.run(check_catalog(config.catalog, ""))
     yield check
     if content is not None:
+        if content.is_full:
+            yield CATALOG_FULL
         yield from _check_peers(content, {node}, config.auth.skew_ms)
 
 

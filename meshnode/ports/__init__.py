@@ -21,7 +21,7 @@ Errors are those of `base.errors`; every method may be cancelled at any await, a
 from __future__ import annotations
 
 from meshnode.ports.blame import BlameHunk, BlameOptions
-from meshnode.ports.catalog import Catalog, Compare, Delete, Entry, Put, WatchEvent
+from meshnode.ports.catalog import Catalog, CatalogRoom, Compare, Delete, Entry, Put, WatchEvent
 from meshnode.ports.commits import (
     Commit,
     CommitStats,
@@ -221,6 +221,7 @@ __all__ = [
     "Built",
     "BuiltObject",
     "Catalog",
+    "CatalogRoom",
     "CatchUp",
     "Change",
     "ChangeKind",

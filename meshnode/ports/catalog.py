@@ -52,6 +52,16 @@ class WatchEvent:
     revision: int
 
 
+@struct()
+class CatalogRoom:
+    """What is known of the room that a catalog has left."""
+
+    is_full: bool = False
+    """It takes no writes until an operator makes room."""
+    warnings: tuple[str, ...] = ()
+    """What an operator should know, each with what to do."""
+
+
 class Catalog(Protocol):
     """The coordination store: linearizable reads and conditional transactions."""
 
@@ -101,8 +111,8 @@ class Catalog(Protocol):
         """End a lease and remove its keys; nothing happens where it has ended."""
         ...
 
-    async def room_warnings(self) -> tuple[str, ...]:
-        """What an operator should know about the room that is left; nothing where that is the disk's. Raises CatalogUnavailable."""
+    async def room(self) -> CatalogRoom:
+        """Ask for the room that is left; nothing is said where that is the disk's. Raises CatalogUnavailable."""
         ...
 
     async def close(self) -> None:

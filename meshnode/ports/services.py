@@ -244,6 +244,10 @@ class Activity(Protocol):
         """What will become a problem, each with what to do."""
         ...
 
+    def is_catalog_full(self) -> bool:
+        """Whether the catalog had no room for writes when this node last asked."""
+        ...
+
     def repairs(self) -> list[RepairProgress]:
         """Repairs running now."""
         ...

@@ -29,6 +29,9 @@ class HealthMetrics:
             "Time since the catalog answered this node; it is asked every five seconds.",
             registry=registry,
         )
+        self._catalog_full = Gauge(
+            "meshnode_catalog_full", "1 while etcd is at its quota and all writes are refused.", registry=registry
+        )
         self._disk_stalled = Gauge(
             "meshnode_disk_stalled", "1 while this node's disk hangs or fails.", registry=registry
         )
@@ -46,6 +49,10 @@ class HealthMetrics:
     def set_catalog_silence(self, seconds: float) -> None:
         """The catalog last answered so long ago."""
         self._catalog_silence.set(seconds)
+
+    def set_catalog_full(self, *, is_full: bool) -> None:
+        """Whether the catalog has no room for writes."""
+        self._catalog_full.set(is_full)
 
     def set_disk_stalled(self, *, is_stalled: bool) -> None:
         """Whether the disk takes no writes."""

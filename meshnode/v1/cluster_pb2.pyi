@@ -68,7 +68,7 @@ class GetStatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class GetStatusResponse(_message.Message):
-    __slots__ = ("cluster_id", "format_version", "partitions", "replication_factor", "nodes", "repositories", "repositories_repairing", "repositories_read_only", "complete", "moves", "round_trips", "warnings", "repositories_unreadable", "repositories_short_of_copies", "next_format_version", "next_format_waits_for", "backup")
+    __slots__ = ("cluster_id", "format_version", "partitions", "replication_factor", "nodes", "repositories", "repositories_repairing", "repositories_read_only", "complete", "moves", "round_trips", "warnings", "repositories_unreadable", "repositories_short_of_copies", "next_format_version", "next_format_waits_for", "backup", "catalog_full")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     FORMAT_VERSION_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -86,6 +86,7 @@ class GetStatusResponse(_message.Message):
     NEXT_FORMAT_VERSION_FIELD_NUMBER: _ClassVar[int]
     NEXT_FORMAT_WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     BACKUP_FIELD_NUMBER: _ClassVar[int]
+    CATALOG_FULL_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     format_version: int
     partitions: int
@@ -103,7 +104,8 @@ class GetStatusResponse(_message.Message):
     next_format_version: int
     next_format_waits_for: _containers.RepeatedScalarFieldContainer[str]
     backup: BackupStatus
-    def __init__(self, cluster_id: _Optional[str] = ..., format_version: _Optional[int] = ..., partitions: _Optional[int] = ..., replication_factor: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., repositories: _Optional[int] = ..., repositories_repairing: _Optional[int] = ..., repositories_read_only: _Optional[int] = ..., complete: _Optional[bool] = ..., moves: _Optional[_Union[MoveStatus, _Mapping]] = ..., round_trips: _Optional[_Iterable[_Union[_cluster_round_trips_pb2.RoundTrip, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., repositories_unreadable: _Optional[int] = ..., repositories_short_of_copies: _Optional[int] = ..., next_format_version: _Optional[int] = ..., next_format_waits_for: _Optional[_Iterable[str]] = ..., backup: _Optional[_Union[BackupStatus, _Mapping]] = ...) -> None: ...
+    catalog_full: bool
+    def __init__(self, cluster_id: _Optional[str] = ..., format_version: _Optional[int] = ..., partitions: _Optional[int] = ..., replication_factor: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., repositories: _Optional[int] = ..., repositories_repairing: _Optional[int] = ..., repositories_read_only: _Optional[int] = ..., complete: _Optional[bool] = ..., moves: _Optional[_Union[MoveStatus, _Mapping]] = ..., round_trips: _Optional[_Iterable[_Union[_cluster_round_trips_pb2.RoundTrip, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., repositories_unreadable: _Optional[int] = ..., repositories_short_of_copies: _Optional[int] = ..., next_format_version: _Optional[int] = ..., next_format_waits_for: _Optional[_Iterable[str]] = ..., backup: _Optional[_Union[BackupStatus, _Mapping]] = ..., catalog_full: _Optional[bool] = ...) -> None: ...
 
 class BackupStatus(_message.Message):
     __slots__ = ("target", "good_at_ms", "good_id", "ended_at_ms", "failure", "not_saved", "node", "warnings")

@@ -13,7 +13,7 @@ from meshnode.base.errors import CatalogUnavailable, OutcomeUnknown
 from meshnode.catalog.etcd import EtcdCatalog
 from meshnode.config import CatalogSettings
 from meshnode.engine.write.shared_transactions import SharedTransactions
-from meshnode.ports import Compare, Put
+from meshnode.ports import CatalogRoom, Compare, Put
 from tests.contract.etcd_cluster import EtcdCluster
 
 QUOTA_BYTES = 16 << 20
@@ -44,20 +44,22 @@ async def test_a_large_history_is_told_of_until_it_is_compacted_however_few_its_
 ) -> None:
     monkeypatch.setattr("meshnode.catalog.etcd_room.QUOTA_BYTES", QUOTA_BYTES)
     await catalog.transact([], [Put("some", b"")])
-    assert await catalog.room_warnings() == ()
+    assert await catalog.room() == CatalogRoom()
     for _ in range(QUOTA_BYTES // 3 // VALUE_BYTES):
         revision = await catalog.transact([], [Put("some", bytes(VALUE_BYTES))])
     await small.control("defrag")  # its size counts what is committed to its file
-    (warning,) = await catalog.room_warnings()
+    room = await catalog.room()
+    (warning,) = room.warnings
     assert "never been compacted" in warning
+    assert not room.is_full
     await small.control("compact", str(revision))
-    assert await catalog.room_warnings() == ()
+    assert await catalog.room() == CatalogRoom()
 
 
 async def test_every_write_to_an_etcd_that_fills_up_is_done_or_refused(
     catalog: EtcdCatalog, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    assert await catalog.room_warnings() == ()
+    assert await catalog.room() == CatalogRoom()
     revision, number = 0, 0
     while True:
         value = b"%08d" % number + bytes(VALUE_BYTES)
@@ -84,8 +86,10 @@ async def test_every_write_to_an_etcd_that_fills_up_is_done_or_refused(
     monkeypatch.setattr(catalog, "get", fail)
     with pytest.raises(OutcomeUnknown):  # never "not written" for want of an answer
         await catalog.transact([Compare("other", 0)], [Put("other", b"")])
-    (warning,) = await catalog.room_warnings()
+    room = await catalog.room()
+    (warning,) = room.warnings
     assert "takes no writes" in warning
+    assert room.is_full
 
 
 async def test_so_is_each_of_those_that_share_a_transaction(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from weakref import WeakValueDictionary
 
 from meshnode.base.lru import LruCache
 from meshnode.core.round import ReplicaKey
-from meshnode.ports import Clock, RepairProgress, ReplicaTrouble, Trouble
+from meshnode.ports import CatalogRoom, Clock, RepairProgress, ReplicaTrouble, Trouble
 
 SelfCheck = Callable[[], tuple[Sequence[str], Sequence[str]]]
 """What keeps others from working with this node, and what soon will; each with what to do. Quick: asked all the time."""
@@ -45,6 +45,8 @@ class NodeActivity:
         self._full_ms: int | None = None
         self.stall = ""
         """Why the disk takes no writes just now (`engine/replica/disk_watch.py`); "" where it does."""
+        self.catalog_room = CatalogRoom()
+        """What the catalog said when it was last asked (`app/health.py`)."""
         self.copies_set_aside = 0
         self._counters: list[Callable[[], int]] = []
         self._work_counters: list[Callable[[], int]] = []
@@ -85,6 +87,10 @@ class NodeActivity:
     def warnings(self) -> list[str]:
         """What will become a problem, each with what to do."""
         return [warning for check in self._checks for warning in check()[1]]
+
+    def is_catalog_full(self) -> bool:
+        """Whether the catalog had no room for writes when this node last asked."""
+        return self.catalog_room.is_full
 
     def repairs(self) -> list[RepairProgress]:
         """Repairs running now."""

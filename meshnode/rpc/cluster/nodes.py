@@ -71,6 +71,7 @@ class ClusterServicer:
             next_format_version=level,
             next_format_waits_for=waits_for,
             backup=_backup_message(self._backups.settings.target, report, backups),
+            catalog_full=self._activity.is_catalog_full(),
         )
 
     async def list_nodes(self, _: cluster_pb2.ListNodesRequest, __: Call) -> Answer:

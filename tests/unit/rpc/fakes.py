@@ -147,6 +147,9 @@ class FakeActivity:
     def warnings(self) -> list[str]:
         return self.known_warnings
 
+    def is_catalog_full(self) -> bool:
+        return False
+
     def requests_in_flight(self) -> int:
         return 3
 

@@ -1,0 +1,87 @@
+"""Floods fill etcd: with the manual's settings it has room, and where it is full everything says so until it is mended."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+from contextlib import closing
+
+import pytest
+
+from tests.bench.push_load import PushLoad
+from tests.contract.etcd_cluster import EtcdCluster
+from tests.e2e.cluster import git, running_cluster
+from tests.e2e.command import ROOT
+from tests.e2e.raw import send
+from tests.e2e.waiting import wait_until
+
+SLUGS = [f"flood/{number}" for number in range(8)]
+QUOTA_BYTES = 1 << 20
+TURNS_MAX = 100
+MANUAL = (ROOT / "docs/OPERATIONS.md").read_text()
+
+
+@pytest.fixture
+def etcd(tmp_path):
+    with closing(EtcdCluster(tmp_path / "etcd", 1, options=[f"--quota-backend-bytes={QUOTA_BYTES}"])) as made:
+        made.start()
+        asyncio.run(made.leader())
+        yield made
+
+
+def figure(port: int, name: str) -> float:
+    return float(re.search(rf"^{name} (\S+)", send(port, "GET", "/metrics").body.decode(), re.MULTILINE)[1])
+
+
+def test_an_etcd_that_a_flood_has_filled_is_told_of_until_the_steps_of_the_manual_mend_it(etcd, tmp_path):
+    def control(*arguments: str) -> str:
+        return asyncio.run(etcd.control(*arguments))
+
+    def doctor(*arguments: str) -> tuple[int, dict[str, dict]]:
+        done = cluster.meshnode("doctor", "--json", *arguments, check=False)
+        return done.returncode, {one["check"]: one for one in json.loads(done.stdout)}
+
+    def wait_until_told(*, is_full: bool) -> None:
+        wait_until(
+            lambda: all(figure(port, "meshnode_catalog_full") == is_full for port in ports),
+            deadline_s=60,
+            what="every node has asked etcd",
+        )
+        assert cluster.json("cluster", "status")["catalog_full"] is is_full
+
+    with running_cluster(tmp_path / "mesh", catalog=etcd.url) as cluster:
+        ports = [cluster.http_port(node) for node in cluster.numbers]
+        one_node = ("--config", str(cluster.node_path(1) / "meshnode.toml"))
+        load = PushLoad(SLUGS, len(SLUGS))
+        load.begin(ports)
+        sent = 0
+        for _ in range(TURNS_MAX):
+            load.prepare(1)
+            load.run(ports)
+            sent += load.sent
+            if load.failures:
+                break
+        assert load.failures
+        assert [error for error in load.failures if "etcd is full" not in str(error)] == []
+        wait_until_told(is_full=True)
+        size, quota = re.search(r"expr: (etcd_\w+) / (etcd_\w+) >", MANUAL).groups()
+        member = etcd.members[0].client_port
+        assert figure(member, size) / figure(member, quota) > 0.7
+        for code, checks in (doctor(), doctor(*one_node)):
+            assert (code, checks["catalog room"]["status"]) == (1, "fail")
+            assert [one for one in checks.values() if "read and written" in one["detail"]] == []
+        commits = 0
+        for number, slug in enumerate(SLUGS):
+            clone = tmp_path / f"clone-{number}"
+            git("clone", "--quiet", "--bare", cluster.url(1 + number % 3, slug), str(clone))
+            commits += int(git("rev-list", "--count", "--all", "--not", "main", cwd=clone).stdout)
+        assert commits == sent - len(load.failures)
+
+        (status,) = json.loads(control("endpoint", "status", "-w", "json"))
+        control("compact", "--physical", str(status["Status"]["header"]["revision"]))
+        control("defrag")
+        control("alarm", "disarm")
+        git("push", "--quiet", cluster.url(1, SLUGS[-1]), "main:refs/heads/mended", cwd=clone)
+        wait_until_told(is_full=False)
+        assert "catalog room" not in doctor()[1] | doctor(*one_node)[1]
