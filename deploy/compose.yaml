@@ -10,8 +10,9 @@ x-etcd: &etcd
   # etcd forgets nothing by itself, and stops when its quota is full (docs/OPERATIONS.md, The catalog's room).
   environment:
     ETCD_AUTO_COMPACTION_MODE: periodic
-    ETCD_AUTO_COMPACTION_RETENTION: 1h
+    ETCD_AUTO_COMPACTION_RETENTION: 5m
     ETCD_QUOTA_BACKEND_BYTES: "4294967296"
+    ETCD_SNAPSHOT_COUNT: "10000"
     # Docker and podman hand the machine's proxy to each container; it does not reach into this network.
     NO_PROXY: "*"
     no_proxy: "*"

@@ -9,6 +9,7 @@ from contextlib import closing
 
 import pytest
 
+from meshnode.catalog.etcd_room import WARN_PART
 from tests.bench.push_load import PushLoad
 from tests.contract.etcd_cluster import EtcdCluster
 from tests.e2e.cluster import git, running_cluster
@@ -18,7 +19,9 @@ from tests.e2e.waiting import wait_until
 
 SLUGS = [f"flood/{number}" for number in range(8)]
 QUOTA_BYTES = 1 << 20
-TURNS_MAX = 100
+TURNS_MAX = 200
+WRITE_BYTES = 1_400
+"""What the manual reckons with for a write that is not compacted yet."""
 MANUAL = (ROOT / "docs/OPERATIONS.md").read_text()
 
 
@@ -32,6 +35,15 @@ def etcd(tmp_path):
 
 def figure(port: int, name: str) -> float:
     return float(re.search(rf"^{name} (\S+)", send(port, "GET", "/metrics").body.decode(), re.MULTILINE)[1])
+
+
+def test_the_settings_of_the_manual_and_of_compose_hold_a_million_repositories_under_a_flood():
+    flags = dict(re.findall(r"--([\w-]+)=(\w+)", re.search(r"^    --auto-compaction.*", MANUAL, re.MULTILINE)[0]))
+    variables = re.findall(r'^    ETCD_(\w+): "?(\w+)', (ROOT / "deploy/compose.yaml").read_text(), re.MULTILINE)
+    assert {name.lower().replace("_", "-"): value for name, value in variables} == flags
+    retention = flags["auto-compaction-retention"]
+    history_s = 2 * int(retention[:-1]) * {"s": 1, "m": 60, "h": 3_600}[retention[-1]]
+    assert 1_000_000 * 1_000 + history_s * 1_000 * WRITE_BYTES < WARN_PART * int(flags["quota-backend-bytes"])
 
 
 def test_an_etcd_that_a_flood_has_filled_is_told_of_until_the_steps_of_the_manual_mend_it(etcd, tmp_path):
@@ -55,7 +67,9 @@ def test_an_etcd_that_a_flood_has_filled_is_told_of_until_the_steps_of_the_manua
         one_node = ("--config", str(cluster.node_path(1) / "meshnode.toml"))
         load = PushLoad(SLUGS, len(SLUGS))
         load.begin(ports)
-        sent = 0
+        size, quota = re.search(r"expr: (etcd_\w+) / (etcd_\w+) >", MANUAL).groups()
+        member = etcd.members[0].client_port
+        sent, before_bytes = 0, figure(member, size)
         for _ in range(TURNS_MAX):
             load.prepare(1)
             load.run(ports)
@@ -65,9 +79,8 @@ def test_an_etcd_that_a_flood_has_filled_is_told_of_until_the_steps_of_the_manua
         assert load.failures
         assert [error for error in load.failures if "etcd is full" not in str(error)] == []
         wait_until_told(is_full=True)
-        size, quota = re.search(r"expr: (etcd_\w+) / (etcd_\w+) >", MANUAL).groups()
-        member = etcd.members[0].client_port
         assert figure(member, size) / figure(member, quota) > 0.7
+        assert (figure(member, size) - before_bytes) / sent < 1.5 * WRITE_BYTES
         for code, checks in (doctor(), doctor(*one_node)):
             assert (code, checks["catalog room"]["status"]) == (1, "fail")
             assert [one for one in checks.values() if "read and written" in one["detail"]] == []
