@@ -20,6 +20,7 @@ from typing import Any
 import pytest
 from click.testing import Result
 
+from meshnode.base.errors import CatalogUnavailable
 from meshnode.catalog.open import open_catalog
 from meshnode.cli.checks import (
     Status,
@@ -36,6 +37,7 @@ from meshnode.cli.checks import (
 from meshnode.cli.layout import Layout, read_cluster_file, write_cluster_file
 from meshnode.cli.process import find_process
 from meshnode.config import CatalogSettings
+from meshnode.core.cluster import ClusterSettings, encode_settings
 from meshnode.core.keys import CLUSTER
 from meshnode.ports import Put
 from tests.unit.cli.conftest import node, run_cli
@@ -185,6 +187,24 @@ def test_what_a_node_tells_load_balancers_is_told(code: int, page: str, status: 
         check = check_ready("n1 ready", url)
     assert (check.status, check.detail) == (status, detail)
     assert check_ready("n1 ready", "http://127.0.0.1:1").status is Status.WARN
+
+
+async def test_a_catalog_that_is_read_and_does_not_tell_its_room_is_good(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(_catalog: object) -> None:
+        raise CatalogUnavailable("no status")
+
+    settings = CatalogSettings(url=f"sqlite://{tmp_path}/catalog.db")
+    catalog = await open_catalog(settings)
+    try:
+        cluster = ClusterSettings(cluster_id="a" * 32, partition_count=4, replication_factor=3)
+        await catalog.transact([], [Put(CLUSTER, encode_settings(cluster))])
+    finally:
+        await catalog.close()
+    monkeypatch.setattr(type(catalog), "room", fail)
+    check, content = await check_catalog(settings, "")
+    assert (check.status, content.is_full) == (Status.OK, False)
 
 
 async def test_a_catalog_is_judged_by_what_it_holds(tmp_path: Path) -> None:
