@@ -14,6 +14,7 @@ from tests.bench.push_load import PushLoad
 from tests.contract.etcd_cluster import EtcdCluster
 from tests.e2e.cluster import git, running_cluster
 from tests.e2e.command import ROOT
+from tests.e2e.filling import count_pushed, flood_until_refused
 from tests.e2e.raw import send
 from tests.e2e.waiting import wait_until
 
@@ -69,32 +70,20 @@ def test_an_etcd_that_a_flood_has_filled_is_told_of_until_the_steps_of_the_manua
         load.begin(ports)
         size, quota = re.search(r"expr: (etcd_\w+) / (etcd_\w+) >", MANUAL).groups()
         member = etcd.members[0].client_port
-        sent, before_bytes = 0, figure(member, size)
-        for _ in range(TURNS_MAX):
-            load.prepare(1)
-            load.run(ports)
-            sent += load.sent
-            if load.failures:
-                break
-        assert load.failures
-        assert [error for error in load.failures if "etcd is full" not in str(error)] == []
+        before_bytes = figure(member, size)
+        pushed = flood_until_refused(load, ports, reason="etcd is full", turns_max=TURNS_MAX)
         wait_until_told(is_full=True)
         assert figure(member, size) / figure(member, quota) > 0.7
-        assert (figure(member, size) - before_bytes) / sent < 1.5 * WRITE_BYTES
+        assert (figure(member, size) - before_bytes) / pushed < 1.5 * WRITE_BYTES
         for code, checks in (doctor(), doctor(*one_node)):
             assert (code, checks["catalog room"]["status"]) == (1, "fail")
             assert [one for one in checks.values() if "read and written" in one["detail"]] == []
-        commits = 0
-        for number, slug in enumerate(SLUGS):
-            clone = tmp_path / f"clone-{number}"
-            git("clone", "--quiet", "--bare", cluster.url(1 + number % 3, slug), str(clone))
-            commits += int(git("rev-list", "--count", "--all", "--not", "main", cwd=clone).stdout)
-        assert commits == sent - len(load.failures)
+        assert count_pushed(cluster, SLUGS, tmp_path / "clones") == pushed
 
         (status,) = json.loads(control("endpoint", "status", "-w", "json"))
         control("compact", "--physical", str(status["Status"]["header"]["revision"]))
         control("defrag")
         control("alarm", "disarm")
-        git("push", "--quiet", cluster.url(1, SLUGS[-1]), "main:refs/heads/mended", cwd=clone)
+        git("push", "--quiet", cluster.url(1, SLUGS[0]), "main:refs/heads/mended", cwd=tmp_path / "clones/0")
         wait_until_told(is_full=False)
         assert "catalog room" not in doctor()[1] | doctor(*one_node)[1]

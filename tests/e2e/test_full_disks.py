@@ -11,6 +11,7 @@ import pytest
 
 from tests.bench.push_load import PushLoad
 from tests.e2e.cluster import git, running_cluster
+from tests.e2e.filling import count_pushed, flood_until_refused
 from tests.e2e.waiting import wait_until
 
 SLUGS = [f"flood/{number}" for number in range(8)]
@@ -49,32 +50,15 @@ def test_full_disks_are_read_from_also_after_a_kill_and_a_deletion_makes_room(cl
     git("push", "--quiet", cluster.url(1, "old/large"), "main", cwd=tmp_path / "old")
     load = PushLoad(SLUGS, len(SLUGS), has_pictures=True)
     load.begin(ports)
-    sent = 0
-    for _ in range(TURNS_MAX):
-        load.prepare(1)
-        load.run(ports)
-        sent += load.sent
-        if load.failures:
-            break
-    assert load.failures
-    assert [error for error in load.failures if "no space left on device" not in str(error)] == []
-
-    def read_back(step: str) -> None:
-        commits = 0
-        for number, slug in enumerate(SLUGS):
-            clone = tmp_path / f"{step}-{number}"
-            git("clone", "--quiet", "--bare", cluster.url(1 + number % 3, slug), str(clone))
-            commits += int(git("rev-list", "--count", "--all", "--not", "main", cwd=clone).stdout)
-        assert commits == sent - len(load.failures)
-
-    read_back("full")
+    pushed = flood_until_refused(load, ports, reason="no space left on device", turns_max=TURNS_MAX)
+    assert count_pushed(cluster, SLUGS, tmp_path / "full") == pushed
     commit_noise(tmp_path / "new", NEW_BYTES)
     push = ("push", "--quiet", cluster.url(1, "new/one"), "main")
     assert "no space left on device" in git(*push, cwd=tmp_path / "new", check=False).stderr
     for node in cluster.numbers:
         cluster.kill(node)
     cluster.up()
-    read_back("killed")
+    assert count_pushed(cluster, SLUGS, tmp_path / "killed") == pushed
 
     cluster.meshnode("repo", "delete", "old/large", "--yes", "--purge")
     wait_until(
