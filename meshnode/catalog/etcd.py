@@ -178,7 +178,7 @@ class EtcdCatalog:
     async def room(self) -> CatalogRoom:
         """What to know about the room that etcd has left; nothing where this user may not ask. See `ports.Catalog`."""
         try:
-            room = await read_room(self._members)
+            room = await read_room(self._members, self._key(_ANY_KEY))
         except Forbidden:
             return CatalogRoom()
         return CatalogRoom(room.is_full, room.warnings())

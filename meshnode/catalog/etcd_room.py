@@ -55,22 +55,22 @@ class EtcdRoom:
         return tuple(found)
 
 
-async def read_room(members: EtcdMembers) -> EtcdRoom:
-    """Ask a member. Raises CatalogUnavailable; Forbidden where its user may not ask."""
+async def read_room(members: EtcdMembers, key: bytes) -> EtcdRoom:
+    """Ask a member; `key` is any that the user may read. Raises CatalogUnavailable; Forbidden where its user may not ask."""
     status = await members.ask(_STATUS, pb.StatusRequest())
     is_small = status.size_bytes < HISTORY_PART * (status.quota_bytes or QUOTA_BYTES)
     return EtcdRoom(
         size_bytes=status.size_bytes,
         quota_bytes=status.quota_bytes,
         is_full=any("NOSPACE" in error for error in status.errors),
-        is_compacted=is_small or await _is_compacted(members),
+        is_compacted=is_small or await _is_compacted(members, key),
     )
 
 
-async def _is_compacted(members: EtcdMembers) -> bool:
+async def _is_compacted(members: EtcdMembers, key: bytes) -> bool:
     """Whether the beginning is gone."""
     try:
-        await members.ask(_RANGE, pb.RangeRequest(key=b"-", revision=1))
+        await members.ask(_RANGE, pb.RangeRequest(key=key, revision=1))
     except NotFound:
         return True
     return False

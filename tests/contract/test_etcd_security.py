@@ -139,6 +139,19 @@ def user_settings(cluster: EtcdCluster, directory: Path, password: str, prefix: 
     )
 
 
+async def test_a_user_that_may_only_read_its_prefix_is_told_of_the_room(
+    locked_cluster: EtcdCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("meshnode.catalog.etcd_room.QUOTA_BYTES", 1_000)
+    catalog = await EtcdCatalog.open(user_settings(locked_cluster, tmp_path, "open sesame"))
+    try:
+        size, history = (await catalog.room()).warnings
+    finally:
+        await catalog.close()
+    assert "of a quota of" in size
+    assert "never been compacted" in history
+
+
 async def test_a_user_with_its_password_reads_writes_watches_and_leases_below_its_prefix(
     locked_cluster: EtcdCluster, tmp_path: Path
 ) -> None:
