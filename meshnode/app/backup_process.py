@@ -85,4 +85,5 @@ class BackupProcess:
             anew=list(anew),
             scratch=str(Layout(self._config.node.data).incoming / SCRATCH),
             known=known,
+            interval_ms=settings.interval_ms,
         )

@@ -31,6 +31,8 @@ class Order:
     """Directory to restore in, which is emptied before and after; "": where programs of this machine put such things."""
     known: str = ""
     """Id of the last good backup in the target; "" where none is known."""
+    interval_ms: int = 0
+    """Time from one backup to the next, as it is wanted."""
 
 
 @dataclass(kw_only=True, slots=True)

@@ -2,12 +2,15 @@
 
 Only files of backups that began a day ago or earlier go, and none that a backup may still be made from: the newest one is
 always kept, with what it names, and so is for a week what a run has done that did not end, or goes on.
+
+Where nobody looks on, age is counted from backup to backup, each step up to a bound. Else a clock that jumps ahead, or the first
+good backup after a month of none, would take the whole history at once.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from meshnode.backup.library import (
@@ -44,8 +47,10 @@ class Pruned:
     kept: tuple[str, ...]
 
 
-async def prune_backups(storage: Storage, *, keep: int, keep_ms: int, now_ms: int, is_dry_run: bool = False) -> Pruned:
-    """Keep the newest `keep` backups, and all that began in the last `keep_ms`.
+async def prune_backups(
+    storage: Storage, *, keep: int, keep_ms: int, now_ms: int, step_ms_max: int | None = None, is_dry_run: bool = False
+) -> Pruned:
+    """Keep the newest `keep` backups, and all that began in the last `keep_ms`; of the time from one to the next `step_ms_max` counts.
 
     Raises:
         StorageFailed: there are no backups, or nothing may be deleted. Corrupt: one that is to stay cannot be read, so it
@@ -55,7 +60,8 @@ async def prune_backups(storage: Storage, *, keep: int, keep_ms: int, now_ms: in
     await library.open()
     names = await library.names()
     ages_ms = {name: now_ms - await library.begun_ms(name) for name in names}
-    kept = [name for number, name in enumerate(names) if number < max(keep, 1) or ages_ms[name] <= keep_ms]
+    counted_ms = ages_ms if step_ms_max is None else _by_steps(ages_ms, step_ms_max)
+    kept = [name for number, name in enumerate(names) if number < max(keep, 1) or counted_ms[name] <= keep_ms]
     old = max((name for name in names if ages_ms[name] > UNFINISHED_MS), default="")
     needed: set[str] = set()
     lists: set[str] = set()
@@ -91,6 +97,15 @@ async def prune_backups(storage: Storage, *, keep: int, keep_ms: int, now_ms: in
     return Pruned(
         backups=tuple(name for name in names if name not in kept), files=len(files), size=size, kept=tuple(kept)
     )
+
+
+def _by_steps(ages_ms: Mapping[str, int], step_ms_max: int) -> dict[str, int]:
+    """The ages of backups, which come newest first, with no step longer than that; none is older than by the clock."""
+    counted_ms, sum_ms, newer_ms = {}, 0, 0
+    for name, age_ms in ages_ms.items():
+        sum_ms += min(max(age_ms - newer_ms, 0), step_ms_max)
+        counted_ms[name], newer_ms = min(sum_ms, age_ms), age_ms
+    return counted_ms
 
 
 def _named(manifest: Manifest) -> Iterable[str]:

@@ -39,6 +39,8 @@ from meshnode.engine.ground.system import SystemClock, SystemEntropy
 
 KEPT_MIN: Final = 2
 """Backups that are kept however old they are."""
+STEPS_MIN: Final = 10
+"""A time without backups, longer than their interval, counts as such a part of the time that they are kept, at most."""
 
 
 async def work(order: Order) -> Answer:
@@ -63,10 +65,11 @@ async def work(order: Order) -> Answer:
             name = answer.damaged[0]
             answer.failure = f"{len(verdict.damaged)} things cannot be restored, {name}: {verdict.damaged[name]}"
         elif order.keep_ms:
-            with contextlib.suppress(
-                MeshError
-            ):  # nothing may be deleted, or an old one is damaged: the new one is good
-                await prune_backups(storage, keep=KEPT_MIN, keep_ms=order.keep_ms, now_ms=clock.wall_ms())
+            step_ms_max = max(order.interval_ms, order.keep_ms // STEPS_MIN)
+            with contextlib.suppress(MeshError):  # nothing may be deleted, or an old one is damaged: this one is good
+                await prune_backups(
+                    storage, keep=KEPT_MIN, keep_ms=order.keep_ms, now_ms=clock.wall_ms(), step_ms_max=step_ms_max
+                )
     except StorageFailed as error:
         answer.failure = f"{error}; {error.advice}"
     except MeshError as error:

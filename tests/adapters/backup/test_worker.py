@@ -8,7 +8,7 @@ import os
 import subprocess
 import sys
 from collections.abc import AsyncIterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -20,9 +20,11 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from meshnode.app.backup_process import BackupProcess
 from meshnode.auth.keys import PrivateKey
 from meshnode.backup import worker
+from meshnode.backup.library import Library
 from meshnode.backup.order import Order
 from meshnode.base.errors import MeshError
 from meshnode.config import BackupSettings, TlsSettings
+from tests.adapters.backup.conftest import HOUR_MS
 from tests.adapters.backup.fake_cluster import FakeCluster
 
 ELLIPTIC_KEY = Ed25519PrivateKey.generate().private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
@@ -108,9 +110,9 @@ async def test_the_process_ends_when_its_node_is_gone(silent: SilentNode, tmp_pa
         assert await asyncio.to_thread(process.wait) == 0
 
 
-async def test_an_old_backup_that_is_damaged_makes_no_new_one_bad(
-    cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def order(cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Order:
+    """For a worker in this process, which reads `cluster`."""
     cluster.add("a/one", commits=0)
     source = SimpleNamespace(
         **{
@@ -120,7 +122,7 @@ async def test_an_old_backup_that_is_damaged_makes_no_new_one_bad(
         close=AsyncMock(),
     )
     monkeypatch.setattr(worker, "_open_source", lambda _: source)
-    order = Order(
+    return Order(
         target=str(tmp_path / "backups"),
         nodes=[],
         issuer="node:n1",
@@ -131,7 +133,34 @@ async def test_an_old_backup_that_is_damaged_makes_no_new_one_bad(
         sample=0,
         anew=[],
     )
+
+
+async def test_an_old_backup_that_is_damaged_makes_no_new_one_bad(order: Order, tmp_path: Path) -> None:
     first = await worker.work(order)
     (tmp_path / "backups" / "backups" / f"{first.backup}.json").write_text("{}")
     second = await worker.work(order)
     assert (second.failure, bool(second.backup)) == ("", True)
+
+
+@pytest.mark.parametrize(
+    ("interval_h", "keep_h", "steps_h", "kept"),
+    [
+        pytest.param(1, 10, [1] * 14, range(3, 14), id="as planned"),
+        pytest.param(1, 20, [2] * 14, range(3, 14), id="each takes longer than the interval"),
+        pytest.param(7, 30, [7] * 7, range(2, 7), id="few are made in that time"),
+        pytest.param(1, 10, [1] * 11 + [10_000], range(1, 12), id="a clock jumps ahead, or none was good for long"),
+        pytest.param(1, 10, [1] * 11 + [10_000, -9_999], range(1, 13), id="and the clock comes back"),
+        pytest.param(1, 10, [1] * 5 + [-10_000, 10_001], range(7), id="a clock was behind for a while"),
+        pytest.param(1, 10, [1] * 5 + [10_000] + [1] * 10, range(5, 16), id="what was before a jump goes in its time"),
+    ],
+)
+async def test_backups_grow_old_from_one_to_the_next(
+    order, storage, clock, monkeypatch, interval_h, keep_h, steps_h, kept
+) -> None:
+    monkeypatch.setattr(worker, "SystemClock", lambda: clock)
+    order = replace(order, interval_ms=interval_h * HOUR_MS, keep_ms=keep_h * HOUR_MS)
+    made = []
+    for step_h in steps_h:
+        clock.now_ms += step_h * HOUR_MS
+        made.append((await worker.work(order)).backup)
+    assert sorted(made.index(name) for name in await Library(storage).names()) == list(kept)
