@@ -185,6 +185,7 @@ class RunningNode:
             own=own,
             reports=parts.backups,
             activity=engine.activity,
+            own_clock=engine.site.own_clock,
             lease=DutyLease(
                 own=own, catalog=engine.world.catalog, lease_ms=parts.config.replication.lease_ms, key=BACKUP_RUNNER
             ),
@@ -200,6 +201,7 @@ class RunningNode:
             catalog=engine.world.catalog,
             ping=parts.peers.ping,
             clock=parts.clock,
+            own_clock=engine.site.own_clock,
             entropy=SystemEntropy(),
             supervisor=engine.supervisor,
             settings=parts.config.replication,

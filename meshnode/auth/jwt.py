@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import binascii
 import json
+import re
 from base64 import urlsafe_b64encode
 from collections.abc import Mapping
 from functools import lru_cache
@@ -28,6 +29,8 @@ from meshnode.base.errors import Unauthenticated
 from meshnode.base.quick_dataclass import dataclass
 
 ALGORITHM: Final = "RS256"
+
+_REFUSED_TIME: Final = re.compile(r"token is [a-z; ]+ \((ahead|expired)_ms=([0-9]{1,18})\)")
 
 TOKEN_BYTES_MAX: Final = 8_192
 """Ours are about 700 bytes; gRPC's own limit for all metadata is 8 KiB by default."""
@@ -161,6 +164,12 @@ def check_window(issued_ms: int, expires_ms: int, now_ms: int, skew_ms: int) -> 
         raise Unauthenticated("token is not valid yet; compare the clocks", ahead_ms=issued_ms - now_ms)
     if expires_ms <= now_ms - skew_ms:
         raise Unauthenticated("token is expired", expired_ms=now_ms - expires_ms)
+
+
+def refused_time_ms(detail: str) -> int:
+    """By how much `check_window` found a token early, or late (below 0), told by the words of its refusal; 0: they are others."""
+    found = _REFUSED_TIME.fullmatch(detail)
+    return 0 if found is None else int(found[2]) * (1 if found[1] == "ahead" else -1)
 
 
 def digest(message: bytes) -> str:

@@ -33,10 +33,11 @@ from meshnode.auth.jwt import (
     parse_token,
     printable,
     recall_token,
+    refused_time_ms,
     verify_once,
 )
 from meshnode.auth.keys import PrivateKey
-from meshnode.auth.registry import Caller, CallerKind, KeyRegistry, KnownKey
+from meshnode.auth.registry import NODE_PREFIX, Caller, CallerKind, KeyRegistry, KnownKey
 from meshnode.auth.replay import ReplayCache
 from meshnode.auth.responses import (
     RESPONSE_METADATA,
@@ -66,6 +67,7 @@ __all__ = [
     "TokenSigner",
     "UnknownKey",
     "VerifiedRequest",
+    "is_nodes_clock_refused",
     "replay_window_ms",
     "shared_id",
     "verify_response",
@@ -399,6 +401,13 @@ class RequestVerifier:
         running_ms = self._clock.monotonic_ms() - self._started_monotonic_ms
         step_ms = self._started_ms + running_ms - self._clock.wall_ms()
         return step_ms if step_ms > self._settings.skew_ms else 0
+
+
+def is_nodes_clock_refused(authorization: str, error: Unauthenticated) -> bool:
+    """Whether `RequestVerifier.verify` raised `error` for the time of a token that a node has signed."""
+    if not authorization.startswith(BEARER) or not refused_time_ms(str(error)):
+        return False
+    return parse_token(authorization.removeprefix(BEARER)).text("iss").startswith(NODE_PREFIX)
 
 
 def find_key(registry: KeyRegistry, issuer: str, key_id: str, now_ms: int) -> KnownKey:

@@ -41,6 +41,7 @@ from meshnode.engine.ground.entry_feed import EntryFeed
 from meshnode.engine.ground.family_notes import FamilyNotes
 from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.meter import Meter
+from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.ground.own_lease import OwnLease
 from meshnode.engine.ground.own_waits import Ping
 from meshnode.engine.ground.partition_records import PartitionRecords
@@ -201,6 +202,7 @@ class NodeEngine:
             own=own,
             catalog=world.catalog,
             clock=world.clock,
+            own_clock=OwnClock(world.clock),
             entropy=world.entropy,
             supervisor=self.supervisor,
             meter=world.meter,
@@ -514,6 +516,7 @@ class NodeEngine:
         if self.world.catalog_ping is not None:
             self.lease.waits.start(self.world.catalog_ping)
             self.activity.check_with(lambda: ((), self.lease.waits.warnings()))
+        self.activity.check_with(self.site.own_clock.check)
         await self.lease.announce(is_looking=not self.first_use.is_over)
         self.age.start()
         self.repairs.start()

@@ -24,6 +24,7 @@ from meshnode.core.applications import Application
 from meshnode.core.nodes import Node
 from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.membership import ClusterMembership
+from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.ground.site import Site
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.engine.ground.system import SystemClock, SystemEntropy
@@ -130,6 +131,7 @@ class SidecarParts:
             own=identity.node,
             catalog=catalog,
             clock=self.clock,
+            own_clock=OwnClock(self.clock),
             entropy=SystemEntropy(),
             supervisor=self.supervisor,
             meter=self.metrics,

@@ -18,6 +18,7 @@ from typing import Final
 import grpc
 
 from meshnode.auth.channel import CallFailed
+from meshnode.auth.jwt import refused_time_ms
 from meshnode.base import errors
 from meshnode.base.errors import Fact, MeshError, Overloaded, PeerUnavailable, ReplicaBehind, is_beyond_limit
 from meshnode.base.ids import NodeId
@@ -133,6 +134,8 @@ def error_from_call(failed: CallFailed, node: NodeId) -> MeshError:
     if was_never_sent(failed.code, failed.detail):
         facts["is_untouched"] = True
     if failed.code is grpc.StatusCode.UNAUTHENTICATED:  # whoever is not believed gets no signed answer
+        if ahead_ms := refused_time_ms(failed.detail):
+            facts["caller_ahead_ms"] = ahead_ms
         return PeerUnavailable("node did not answer; it may not believe the caller: compare clocks and keys", **facts)
     return PeerUnavailable("node did not answer", **facts)
 

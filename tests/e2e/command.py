@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -23,6 +24,11 @@ def run_command(
     Killed at once, it could leave a process that is about to become a node and does not show yet whose it is.
     """
     return run_fork(_meshnode, arguments, environment, timeout_s)
+
+
+def customized(folder: Path) -> dict[str, str]:
+    """What to add to a program's environment to have it import the `sitecustomize.py` of a folder."""
+    return {"PYTHONPATH": os.pathsep.join(filter(None, (str(folder), os.environ.get("PYTHONPATH", ""))))}
 
 
 def _meshnode(arguments: Sequence[str]) -> None:

@@ -5,7 +5,8 @@
 It is what a vote costs beside its work: signing and checking on both sides are in it, two milliseconds on a machine that
 is not busy. So the best of the window says what the network takes, the median what load adds. At most `PEERS_MAX` peers are
 asked, the next ones by name in a ring, so that large clusters are covered by all nodes together. The account is told once
-a minute, and sooner where a peer comes or goes or its round trip changes for good.
+a minute, and sooner where a peer comes or goes or its round trip changes for good. Who refuses a call for its time
+tells what to think of this node's clock (`own_clock.py`).
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import field
+from functools import partial
 from statistics import median
 from typing import Final, Protocol
 
@@ -27,6 +29,7 @@ from meshnode.config import ReplicationSettings
 from meshnode.core.keys import round_trips_key
 from meshnode.core.round_trips import REASON_CHARACTERS_MAX, RoundTrip, RoundTripReport, encode_report
 from meshnode.engine.ground.intervals import elapse
+from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.ports import Catalog, Clock, Entropy, Membership, Put
 
@@ -71,6 +74,8 @@ class _Measurements:
     samples: deque[int] = field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
     unreachable_since_ms: int = 0
     reason: str = ""
+    ahead_ms: int | None = None
+    """How far this node's clock is ahead, where the peer refuses calls for it; 0: it takes them; None: it did not say."""
 
 
 @dataclass(kw_only=True)
@@ -82,6 +87,7 @@ class RoundTrips:
     catalog: Catalog
     ping: Ping
     clock: Clock
+    own_clock: OwnClock
     entropy: Entropy
     supervisor: Supervisor
     settings: ReplicationSettings
@@ -97,6 +103,7 @@ class RoundTrips:
         Without it, a peer that found this node away may go on believing so for a second (`peer/channels.py`), and
         refuse a write for want of a quorum that is there.
         """
+        self.own_clock.await_peers()
         places = asyncio.Semaphore(AT_ONCE)
 
         async def call(peer: NodeId) -> None:
@@ -119,7 +126,10 @@ class RoundTrips:
         for gone in set(self._measured) - set(peers):
             del self._measured[gone]
             self.metrics.forget_round_trip(gone)
+        setting_ms = self.own_clock.setting_ms()
         await self._measure_all(peers)
+        ahead_ms = {peer: one.ahead_ms for peer, one in self._measured.items() if one.ahead_ms is not None}
+        self.own_clock.note_heard(ahead_ms, setting_ms=setting_ms)
         return self.report()
 
     async def ask_missing_again(self) -> bool:
@@ -154,11 +164,13 @@ class RoundTrips:
     async def _run_forever(self) -> None:
         while True:
             await self.tell(await self.measure_once())
-            while await self.ask_missing_again():
+            while not self.own_clock.is_unheard() and await self.ask_missing_again():
                 await self.tell(self.report())
             # A fifth more or less, so that nodes that started together do not stay together.
-            percent = 80 + self.entropy.below(41)
-            await elapse(self.clock, lambda: self.settings.round_trip_interval_ms * percent // 100)  # noqa: B023
+            await elapse(self.clock, partial(self._interval_ms, 80 + self.entropy.below(41)))
+
+    def _interval_ms(self, percent: int) -> int:
+        return AGAIN_MS if self.own_clock.is_unheard() else self.settings.round_trip_interval_ms * percent // 100
 
     async def _measure_all(self, peers: Sequence[NodeId]) -> None:
         places = asyncio.Semaphore(AT_ONCE)
@@ -182,7 +194,7 @@ class RoundTrips:
                 return
         if measured.unreachable_since_ms:
             log.info("peer_reachable_again", extra={"peer": peer})
-        measured.unreachable_since_ms, measured.reason = 0, ""
+        measured.unreachable_since_ms, measured.reason, measured.ahead_ms = 0, "", 0
         self.metrics.set_round_trip(peer, min(measured.samples) / 1_000_000)
 
     def _note_unreachable(self, peer: NodeId, measured: _Measurements, error: MeshError) -> None:
@@ -190,6 +202,8 @@ class RoundTrips:
             measured.unreachable_since_ms = self.clock.wall_ms()
             log.info("peer_unreachable", extra={"peer": peer, "error": str(error)})
         measured.reason = str(error)[:REASON_CHARACTERS_MAX]
+        ahead_ms = error.fields.get("caller_ahead_ms")
+        measured.ahead_ms = ahead_ms if isinstance(ahead_ms, int) else None
         measured.samples.clear()  # what it took before says nothing of the network it comes back by
         self.metrics.set_round_trip(peer, None)
 

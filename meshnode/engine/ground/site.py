@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.engine.ground.meter import Meter
+from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.ports import Catalog, Clock, Entropy
 
@@ -16,6 +17,7 @@ class Site:
     own: NodeId
     catalog: Catalog
     clock: Clock
+    own_clock: OwnClock
     entropy: Entropy
     supervisor: Supervisor
     meter: Meter

@@ -136,7 +136,8 @@ class Mover:
                     self.progress.note_nothing()
                     self.progress.note_untold()  # another node reports meanwhile
                     continue
-                await self.catalog_gc.run_if_due()
+                if not self.site.own_clock.is_doubted():
+                    await self.catalog_gc.run_if_due()
                 if self._idle_at != self.membership.version:
                     await self.run_once()
                 await self.raise_format()

@@ -65,7 +65,7 @@ class Forgetter:
             looked_ms = clock.monotonic_ms()
 
     def _is_wanted_here(self) -> bool:
-        if not self.settings.forget_after_ms:
+        if not self.settings.forget_after_ms or self.site.own_clock.is_doubted():
             return False
         return min(filter(self.membership.takes_work, self.membership.nodes()), default=None) == self.site.own
 

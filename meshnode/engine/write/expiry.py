@@ -3,8 +3,8 @@
     deleted/<id> --its time is over--> led here? --> the delete round, which leaves a tombstone and takes the entry away
 
 One repository after the other, so a day on which thousands expire is no burden to other writes. Where two nodes take themselves
-for the one that leads, one round wins and the other finds nothing left to do. A node whose clock is far off gets no votes, since
-its peers refuse what it signs.
+for the one that leads, one round wins and the other finds nothing left to do. A node whose clock is doubted lets nothing expire
+(`ground/own_clock.py`): as a repository's only replica it would need no vote.
 
 A catalog that was made again from the disks knows deleted repositories by their records alone: their time begins anew. One that
 came back from a backup may have entries of what is gone: they go too.
@@ -96,11 +96,15 @@ class Expiry:
                     log.info("expiry_postponed", extra={"repository": repository, "error": str(error)})
 
     def _due(self) -> list[RepositoryId]:
-        limit_ms = self.deletes.writes.writer.site.clock.wall_ms() - self.deletes.writes.settings.deleted_kept_ms
+        site = self.deletes.writes.writer.site
+        if site.own_clock.is_doubted():
+            return []
+        limit_ms = site.clock.wall_ms() - self.deletes.writes.settings.deleted_kept_ms
         return [repository for repository, deleted_at_ms in self._waiting.items() if deleted_at_ms <= limit_ms]
 
     def _is_over(self, deleted: SoftDelete) -> bool:
-        return self.deletes.ends_at_ms(deleted) <= self.deletes.writes.writer.site.clock.wall_ms()
+        site = self.deletes.writes.writer.site
+        return self.deletes.ends_at_ms(deleted) <= site.clock.wall_ms() and not site.own_clock.is_doubted()
 
     def _in_doubt(self) -> Collection[RepositoryId]:
         """Where records and entries do not agree, as far as is known here; looked for once in a while."""

@@ -24,7 +24,7 @@ from google.protobuf.message import Message
 from meshnode.auth.registry import CallerKind
 from meshnode.auth.responses import RESPONSE_METADATA, MessageTrace, ResponseSigner, answer_digest
 from meshnode.auth.shared_signatures import SharedSignatures
-from meshnode.auth.tokens import AUTHORIZATION, UnknownKey, VerifiedRequest
+from meshnode.auth.tokens import AUTHORIZATION, UnknownKey, VerifiedRequest, is_nodes_clock_refused
 from meshnode.base.errors import (
     DeadlineExceeded,
     InvalidRequest,
@@ -225,8 +225,9 @@ class _Exchange:
                     method=self._method.path,
                     is_replay_refused=self._method.is_replay_refused,
                 )
-        except Unauthenticated:
-            if not self._is_open:
+        except Unauthenticated as error:
+            # A node has no use for an answer that is not signed, and learns by the refusal that its clock is off.
+            if not self._is_open or is_nodes_clock_refused(str(authorization), error):
                 raise
 
     async def only_message(self) -> bytes:

@@ -155,7 +155,7 @@ async def test_an_old_backup_that_is_damaged_makes_no_new_one_bad(order: Order, 
     ],
 )
 async def test_backups_grow_old_from_one_to_the_next(
-    order, storage, clock, monkeypatch, interval_h, keep_h, steps_h, kept
+    order, storage, clock, monkeypatch, *, interval_h, keep_h, steps_h, kept
 ) -> None:
     monkeypatch.setattr(worker, "SystemClock", lambda: clock)
     order = replace(order, interval_ms=interval_h * HOUR_MS, keep_ms=keep_h * HOUR_MS)

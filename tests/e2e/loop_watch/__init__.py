@@ -7,10 +7,11 @@ read_stalls(folder) --> what all processes have found
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+
+from tests.e2e.command import customized
 
 FOLDER = "LOOP_WATCH_FOLDER"
 """Variable that has a process watched (`sitecustomize.py`)."""
@@ -31,9 +32,7 @@ class Stall:
 def environment(folder: Path) -> Mapping[str, str]:
     """What to add to the environment of `meshnode` to have its nodes watched."""
     folder.mkdir(exist_ok=True)
-    inherited = os.environ.get("PYTHONPATH", "")
-    path = os.pathsep.join(filter(None, (str(Path(__file__).parent), inherited)))
-    return {"PYTHONPATH": path, FOLDER: str(folder)}
+    return {**customized(Path(__file__).parent), FOLDER: str(folder)}
 
 
 def read_stalls(folder: Path) -> list[Stall]:

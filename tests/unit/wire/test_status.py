@@ -8,6 +8,7 @@ import grpc
 import pytest
 
 from meshnode.auth.channel import CallFailed
+from meshnode.auth.jwt import check_window
 from meshnode.base.errors import (
     Corrupt,
     InvalidRequest,
@@ -17,6 +18,7 @@ from meshnode.base.errors import (
     Overloaded,
     PeerUnavailable,
     RefConflict,
+    Unauthenticated,
     pack_too_large,
 )
 from meshnode.base.ids import NodeId
@@ -153,6 +155,21 @@ def test_call_that_was_not_believed_says_what_to_compare_and_promises_nothing() 
     assert error.message.startswith("node did not answer")
     assert "clocks" in error.message
     assert not promises_nothing_written(error)
+
+
+@pytest.mark.parametrize(("now_ms", "ahead_ms"), [(0, 1_000), (9_000, -7_000)])
+def test_call_that_was_refused_for_its_time_says_how_the_clock_is_off(now_ms: int, ahead_ms: int) -> None:
+    with pytest.raises(Unauthenticated) as refused:
+        check_window(1_000, 2_000, now_ms, 100)
+    status = status_of(refused.value)
+    error = error_from_call(CallFailed(status.code, status.detail, {}, was_answered=False), N2)
+    assert error.fields["caller_ahead_ms"] == ahead_ms
+
+
+@pytest.mark.parametrize("detail", ["key is not known", f"token is expired (expired_ms={'9' * 5_000})"], ids=len)
+def test_another_refusal_says_nothing_of_clocks(detail: str) -> None:
+    error = error_from_call(CallFailed(grpc.StatusCode.UNAUTHENTICATED, detail, {}, was_answered=False), N2)
+    assert "caller_ahead_ms" not in error.fields
 
 
 def test_call_that_was_never_sent_promises_that_nothing_was_written() -> None:

@@ -13,6 +13,7 @@ from meshnode.config import ReplicationSettings
 from meshnode.core.keys import ROUND_TRIPS
 from meshnode.core.round_trips import decode_report
 from meshnode.engine.ground import round_trips
+from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.ground.round_trips import (
     AT_ONCE,
     FIRST_SAMPLES,
@@ -61,6 +62,7 @@ def trips_of(network: Network, membership: FakeMembership, catalog: MemoryCatalo
         catalog=catalog,
         ping=network.ping,
         clock=SystemClock(),
+        own_clock=OwnClock(SystemClock()),
         entropy=SystemEntropy(),
         supervisor=Supervisor(),
         settings=ReplicationSettings(),
@@ -108,6 +110,28 @@ async def test_a_peer_that_goes_is_told_with_since_when_and_starts_anew_when_it_
     await trips.measure_once()
     assert trips.report().trips == ()
     assert 'peer="n2"' not in metrics.render().decode()
+
+
+async def test_the_own_clock_is_judged_by_what_peers_said_last() -> None:
+    membership = FakeMembership({node: node_entry(node) for node in (N1, N2, N3)})
+    trips = trips_of(Network(), membership, MemoryCatalog(), Metrics(node="n1", version="0.1.0"))
+    await trips.greet()
+    assert trips.own_clock.is_doubted(), "a greeting does not wait for answers"
+    early, away = PeerUnavailable("not believed", caller_ahead_ms=200_000), PeerUnavailable("not there")
+    for answers, verdict in (
+        ({N2: early, N3: early}, (True, True)),
+        ({N2: early, N3: away}, (True, False)),
+        ({N2: early, N3: None}, (False, False)),
+        ({N2: away, N3: away}, (False, False)),
+    ):
+
+        async def ping(node: NodeId, answers=answers) -> None:
+            if answers[node] is not None:
+                raise answers[node]
+
+        trips.ping = ping
+        await trips.measure_once()
+        assert (trips.own_clock.is_doubted(), bool(trips.own_clock.check()[0])) == verdict
 
 
 async def test_peers_that_start_at_the_same_time_are_asked_again_at_once(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from meshnode.base.errors import MeshError
 from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import MemoryCatalog
 from meshnode.config import BackupSettings
 from meshnode.core.keys import BACKUP_REPORT, BACKUP_RUNNER
 from meshnode.engine.ground.duty_lease import DutyLease
+from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.orders.backups import BackupOutcome, BackupReports, BackupSchedule
 from meshnode.ports import Put
 
@@ -61,6 +64,7 @@ class Site:
             own=NodeId(name),
             reports=BackupReports(catalog=self.catalog, settings=BackupSettings(target="/b"), clock=self.clock),
             activity=self.activity,
+            own_clock=OwnClock(self.clock),
             lease=DutyLease(own=NodeId(name), catalog=self.catalog, lease_ms=3_000, key=BACKUP_RUNNER),
             run=run or self.run,
             metrics=self.metrics,
@@ -87,6 +91,24 @@ async def test_a_backup_is_made_once_in_each_interval_by_whoever_looks_first():
     assert site.metrics.told[-1] == (began_ms + DAY_MS, 1)
     report = await first.reports.read()
     assert (report.node, report.backup, report.named) == ("n2", "two", ("a/b",))
+
+
+async def test_a_node_that_doubts_its_clock_makes_none_and_looks_again_once_it_is_believed():
+    site = Site()
+    node, waits = site.node("n1"), []
+    site.outcomes = [BackupOutcome(backup="one")]
+    node.own_clock.await_peers()
+
+    async def sleep(_duration_ms):
+        waits.append(len(site.orders))
+        node.own_clock.note_heard({}, setting_ms=0)
+        if len(waits) == 2:
+            raise TimeoutError
+
+    site.clock.sleep = sleep
+    with pytest.raises(TimeoutError):
+        await node.run_forever()
+    assert waits == [0, 1]
 
 
 async def test_nobody_begins_while_another_is_at_it():

@@ -4,12 +4,14 @@ import asyncio
 import json
 import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import grpc
 import pytest
 from grpc_health.v1 import health_pb2
 
 from meshnode.auth.answers import CallFailed
+from meshnode.auth.tokens import TokenSigner
 from meshnode.base.errors import NotFound
 from meshnode.config import AuthSettings
 from meshnode.engine.ground.system import SystemClock
@@ -17,7 +19,7 @@ from meshnode.rpc.pipeline.introspection import HealthServicer
 from meshnode.wire.status import error_from_call
 from tests.deadlines import with_scaled_times
 from tests.unit.rpc.fakes import FakeActivity
-from tests.unit.rpc.harness import Caller, Site
+from tests.unit.rpc.harness import Caller, Site, issuer_of, key_of
 from tests.unit.wire.samples import N1
 
 CHECK = "/grpc.health.v1.Health/Check"
@@ -116,6 +118,16 @@ async def test_health_and_nothing_else_is_open_where_introspection_is() -> None:
         other = (("authorization", "Bearer a.b.c"),)
         body = await channel.unary_unary(CHECK)(b"", metadata=other, timeout=60)
         assert health_pb2.HealthCheckResponse.FromString(body).status == SERVING
+
+
+@pytest.mark.parametrize(("caller", "code"), [("n2", "UNAUTHENTICATED"), ("reader", "OK")])
+async def test_where_introspection_is_open_only_a_node_is_refused_for_its_clock(caller: str, code: str) -> None:
+    site = Site(auth=AuthSettings(is_open_introspection=True))
+    signer = TokenSigner(issuer_of(caller), key_of(caller), SimpleNamespace(wall_ms=lambda: 1_000_000))
+    async with site.serving(), site.raw() as channel:
+        token = signer.request_token(audience=site.own, method=CHECK, first_body=b"").token
+        metadata = (("authorization", f"Bearer {token}"),)
+        assert (await channel.unary_unary(CHECK)(b"", metadata=metadata, timeout=60).code()).name == code
 
 
 async def test_health_asks_for_a_token_where_introspection_is_closed() -> None:
