@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from itertools import combinations
 
 import pytest
 
@@ -128,6 +129,40 @@ def test_nodes_that_do_not_answer_get_nothing_and_are_named() -> None:
         assert {one for move in (await moves.rebalance(is_dry_run=False)).moves for one in move.entering} == {N4, N5}
         await until(cluster, rests)
         await check_everything(cluster, clients)
+
+    play(story)
+
+
+def test_a_planner_that_reaches_nobody_lets_another_plan() -> None:
+    """It has the catalog, and so its lease: a firewall, a wrong clock."""
+
+    async def story(cluster: MemoryCluster, _watcher: Watcher, clients: Clients) -> None:
+        await clients.stop()
+        await cluster.clock.sleep(5_000)
+        (held,) = await cluster.catalog.get([keys.MOVE_PLANNER])
+        alone = NodeId(held.value.decode())
+        others = [node for node in cluster.nodes if node != alone]
+        for node in others:
+            cluster.links.cut_both(node, alone)
+        await cluster.engine(others[0]).moves.set_factor(4, PartitionId(1))
+        await until(cluster, lambda now: len(now[1].replicas) == 4, within_ms=60_000)
+        assert (await cluster.catalog.get([keys.MOVE_PLANNER]))[0].value != held.value
+
+    play(story)
+
+
+def test_where_nobody_reaches_anybody_moves_are_still_told_of_and_go_on_afterwards() -> None:
+    async def story(cluster: MemoryCluster, _watcher: Watcher, clients: Clients) -> None:
+        await clients.stop()
+        moves = cluster.engine("n1").moves
+        await moves.set_factor(4, PartitionId(1))
+        for one, other in combinations(cluster.nodes, 2):
+            cluster.links.cut_both(one, other)
+        await cluster.clock.sleep(60_000)
+        overview = await moves.overview()
+        assert (overview.moving, overview.progress is not None) == (1, True)
+        cluster.links.mend_all()
+        await until(cluster, lambda now: len(now[1].replicas) == 4, within_ms=60_000)
 
     play(story)
 

@@ -39,6 +39,7 @@ from meshnode.core.moves import (
 )
 from meshnode.core.nodes import Node, NodeState, decode_node, decode_online
 from meshnode.core.partition import Partition
+from meshnode.core.quorum import quorum_size
 from meshnode.core.read_replicas import (
     may_stay,
     partition_with_read_replicas,
@@ -69,6 +70,8 @@ STEPS_PER_TURN: Final = 3
 """Steps of one partition taken without another look; each reads its records once."""
 FILLING_MS: Final = 10_000
 """How long a partition that is being filled is followed by what the node hears of its records. Then they are read: a hint may be lost."""
+LEFT_TURNS: Final = 3
+"""Turns for which a planner that is cut off leaves the lease to others. Where nobody takes it, it looks again."""
 STEPS_AT_ONCE: Final = 8
 """Partitions that take a step at the same time: nodes read together what changes together."""
 
@@ -84,6 +87,10 @@ class ClusterAt:
     """Nodes with a lease, whether or not they answer."""
     stalled: frozenset[NodeId]
     """Those of them whose disks take no writes."""
+
+    def is_cut_off(self) -> bool:
+        """Whether most nodes that are online do not answer who has read this."""
+        return len((self.online - self.stalled).intersection(self.cluster.away)) >= quorum_size(len(self.online) or 1)
 
 
 @dataclass(kw_only=True)
@@ -103,6 +110,7 @@ class Mover:
     settings: RebalanceSettings
     progress: ProgressTracker = field(init=False)
     _is_retired: bool = False
+    _is_cut_off: bool = False
     _changed_ms: dict[PartitionId, int] = field(default_factory=dict)
     """When the members of a partition that somebody lives in were changed last."""
     _filling_ms: dict[PartitionId, int] = field(default_factory=dict)
@@ -141,10 +149,19 @@ class Mover:
                 if self._idle_at != self.membership.version:
                     await self.run_once()
                 await self.raise_format()
+                if self._is_cut_off:
+                    await self._leave_to_others()
             except (CatalogUnavailable, OutcomeUnknown) as error:
                 log.warning("moves_postponed", extra={"error": str(error)})
             except MeshError:
                 log.exception("moves_failed")
+
+    async def _leave_to_others(self) -> None:
+        """Who has the catalog and no peers would keep the lease for ever, and hold up every move."""
+        self._is_cut_off, self._held_ms = False, None
+        self.progress.note_untold()
+        await self.lease.release()
+        await elapse(self.site.clock, lambda: LEFT_TURNS * self.settings.interval_ms)
 
     async def _hold(self) -> bool:
         """Take or keep the lease; whether this node has it."""
@@ -175,6 +192,7 @@ class Mover:
         if self.site.own not in now.cluster.nodes:  # removed: no other node answers it any more
             await self.retire()
             return 0
+        self._is_cut_off = now.is_cut_off()
         is_known = self._is_known(now)
         retargeted = await self._retarget(now) + await self._replace_read_replicas(now)
         removed = await self.removal.run_once(now.cluster, now.online - now.stalled)
