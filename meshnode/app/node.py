@@ -26,6 +26,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import NodeId
 from meshnode.config.live import LiveSettings
 from meshnode.core.keys import BACKUP_RUNNER
+from meshnode.engine.ground.cut_off import CutOff
 from meshnode.engine.ground.duty_lease import DutyLease
 from meshnode.engine.ground.round_trips import RoundTrips
 from meshnode.engine.ground.system import SystemEntropy
@@ -99,6 +100,7 @@ class RunningNode:
         self._rpc = self._make_rpc(audiences)
         await self._rpc.start()
         round_trips = self._make_round_trips()
+        engine.activity.check_with(round_trips.check)
         await round_trips.greet()
         await engine.serve(catch_up_ms=CATCH_UP_MS)
         round_trips.start()
@@ -202,6 +204,7 @@ class RunningNode:
             ping=parts.peers.ping,
             clock=parts.clock,
             own_clock=engine.site.own_clock,
+            cut_off=CutOff(catalog=engine.world.catalog, membership=engine.membership),
             entropy=SystemEntropy(),
             supervisor=engine.supervisor,
             settings=parts.config.replication,

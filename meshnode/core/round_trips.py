@@ -3,7 +3,7 @@
     round_trips/<node>   RoundTripReport: each peer's round trip as that node measured it, or since when there is none
 
 A write waits for the votes of a quorum, and for those of the other replicas up to the grace (`core/write.py`). A report is an
-account, as old as it says; nothing rests on it but what people are shown.
+account, as old as it says; nothing rests on it but what people are shown, and whether a node calls itself ready.
 """
 
 from __future__ import annotations
@@ -66,6 +66,13 @@ def plan_warnings(
     lines = [*_unreachable(fresh), *_slow(fresh, warn_ms), *_costs(fresh, factor, grace_ms, warn_ms)]
     more = len(lines) - WARNINGS_MAX
     return (*lines[:WARNINGS_MAX], *([f"and {more} more about round trips"] if more > 0 else []))
+
+
+def cut_off_from(report: RoundTripReport, online: Collection[NodeId]) -> tuple[NodeId, ...]:
+    """The peers that are online and do not answer a node, where they are most of those that it asks, itself counted; else none."""
+    trips = [trip for trip in report.trips if trip.peer in online]
+    silent = tuple(trip.peer for trip in trips if trip.unreachable_since_ms)
+    return silent if len(silent) >= quorum_size(len(trips) + 1) else ()
 
 
 def wait_for_votes_us(report: RoundTripReport, factor: int, grace_ms: int) -> int:

@@ -516,7 +516,6 @@ class NodeEngine:
         if self.world.catalog_ping is not None:
             self.lease.waits.start(self.world.catalog_ping)
             self.activity.check_with(lambda: ((), self.lease.waits.warnings()))
-        self.activity.check_with(self.site.own_clock.check)
         await self.lease.announce(is_looking=not self.first_use.is_over)
         self.age.start()
         self.repairs.start()

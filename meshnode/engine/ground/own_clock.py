@@ -52,7 +52,7 @@ class OwnClock:
         return self.is_unheard() or self._is_outvoted()
 
     def check(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
-        """An `activity.SelfCheck`."""
+        """Why this node should get no traffic, and what to warn of."""
         if not self._is_outvoted():
             return (), ()
         for sign, how in ((1, "ahead of"), (-1, "behind")):

@@ -6,7 +6,7 @@ It is what a vote costs beside its work: signing and checking on both sides are 
 is not busy. So the best of the window says what the network takes, the median what load adds. At most `PEERS_MAX` peers are
 asked, the next ones by name in a ring, so that large clusters are covered by all nodes together. The account is told once
 a minute, and sooner where a peer comes or goes or its round trip changes for good. Who refuses a call for its time
-tells what to think of this node's clock (`own_clock.py`).
+tells what to think of this node's clock (`own_clock.py`); who does not answer, whether it is cut off (`cut_off.py`).
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ReplicationSettings
 from meshnode.core.keys import round_trips_key
 from meshnode.core.round_trips import REASON_CHARACTERS_MAX, RoundTrip, RoundTripReport, encode_report
+from meshnode.engine.ground.cut_off import CutOff
 from meshnode.engine.ground.intervals import elapse
 from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.ground.supervisor import Supervisor
@@ -46,6 +47,8 @@ FIRST_SAMPLES: Final = 3
 be reported."""
 AGAIN_MS: Final = 500
 """Time between two looks at a peer that was not there a moment ago."""
+UNWELL_MS: Final = 2_000
+"""Longest time between two measurements while they keep this node from something."""
 STARTING_MS: Final = 10_000
 """How long a peer that is not there may just be starting, as all of a new cluster's are."""
 TELL_MS: Final = 60_000
@@ -88,6 +91,7 @@ class RoundTrips:
     ping: Ping
     clock: Clock
     own_clock: OwnClock
+    cut_off: CutOff
     entropy: Entropy
     supervisor: Supervisor
     settings: ReplicationSettings
@@ -130,7 +134,14 @@ class RoundTrips:
         await self._measure_all(peers)
         ahead_ms = {peer: one.ahead_ms for peer, one in self._measured.items() if one.ahead_ms is not None}
         self.own_clock.note_heard(ahead_ms, setting_ms=setting_ms)
-        return self.report()
+        report = self.report()
+        await self.cut_off.note(report)
+        return report
+
+    def check(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """An `activity.SelfCheck`; a clock that is off is why a node is cut off."""
+        problems, warnings = self.own_clock.check()
+        return problems or self.cut_off.problems(), warnings
 
     async def ask_missing_again(self) -> bool:
         """After a moment, ask those once more who have not been there for a moment only; False where there are none."""
@@ -164,13 +175,19 @@ class RoundTrips:
     async def _run_forever(self) -> None:
         while True:
             await self.tell(await self.measure_once())
-            while not self.own_clock.is_unheard() and await self.ask_missing_again():
+            while not self._is_unwell() and await self.ask_missing_again():
                 await self.tell(self.report())
             # A fifth more or less, so that nodes that started together do not stay together.
             await elapse(self.clock, partial(self._interval_ms, 80 + self.entropy.below(41)))
 
     def _interval_ms(self, percent: int) -> int:
-        return AGAIN_MS if self.own_clock.is_unheard() else self.settings.round_trip_interval_ms * percent // 100
+        if self.own_clock.is_unheard():
+            return AGAIN_MS
+        usual_ms = self.settings.round_trip_interval_ms * percent // 100
+        return min(usual_ms, UNWELL_MS) if self._is_unwell() else usual_ms
+
+    def _is_unwell(self) -> bool:
+        return self.own_clock.is_doubted() or self.cut_off.is_suspected()
 
     async def _measure_all(self, peers: Sequence[NodeId]) -> None:
         places = asyncio.Semaphore(AT_ONCE)

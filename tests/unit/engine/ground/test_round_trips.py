@@ -10,9 +10,10 @@ from meshnode.base.errors import CatalogUnavailable, PeerUnavailable
 from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import CatalogCall, MemoryCatalog
 from meshnode.config import ReplicationSettings
-from meshnode.core.keys import ROUND_TRIPS
+from meshnode.core.keys import ROUND_TRIPS, round_trips_key
 from meshnode.core.round_trips import decode_report
 from meshnode.engine.ground import round_trips
+from meshnode.engine.ground.cut_off import CutOff
 from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.ground.round_trips import (
     AT_ONCE,
@@ -24,7 +25,9 @@ from meshnode.engine.ground.round_trips import (
     ring_of,
 )
 from meshnode.engine.ground.supervisor import Supervisor
+from meshnode.ports import Put
 from meshnode.telemetry.metrics import Metrics
+from tests.unit.engine.ground.test_cut_off import TOGETHER
 from tests.unit.rpc.fakes import FakeMembership, SystemClock, SystemEntropy, node_entry
 from tests.unit.wire.samples import N1, N2, N3
 
@@ -63,6 +66,7 @@ def trips_of(network: Network, membership: FakeMembership, catalog: MemoryCatalo
         ping=network.ping,
         clock=SystemClock(),
         own_clock=OwnClock(SystemClock()),
+        cut_off=CutOff(catalog=catalog, membership=membership),
         entropy=SystemEntropy(),
         supervisor=Supervisor(),
         settings=ReplicationSettings(),
@@ -132,6 +136,26 @@ async def test_the_own_clock_is_judged_by_what_peers_said_last() -> None:
         trips.ping = ping
         await trips.measure_once()
         assert (trips.own_clock.is_doubted(), bool(trips.own_clock.check()[0])) == verdict
+
+
+async def test_a_node_that_is_cut_off_says_so_and_looks_again_soon_however_long_the_interval(monkeypatch) -> None:
+    monkeypatch.setattr(round_trips, "UNWELL_MS", 1)
+    network, catalog = Network(n2=None, n3=None), MemoryCatalog()
+    await catalog.transact([], [Put(round_trips_key(node), value) for node, value in TOGETHER.items()])
+    trips = trips_of(network, FakeMembership(), catalog, Metrics(node="n1", version="0.1.0"))
+    trips.settings = ReplicationSettings(round_trip_interval_ms=3_600_000)
+    told, note = asyncio.Queue(), trips.cut_off.note
+
+    async def noted(report) -> None:
+        await note(report)
+        told.put_nowait(len(trips.check()[0]))
+        if trips.check()[0]:
+            network.ways_ms.clear()
+
+    trips.cut_off.note = noted
+    trips.start()
+    assert [await told.get() for _ in range(3)] == [0, 1, 0]
+    await trips.supervisor.close()
 
 
 async def test_peers_that_start_at_the_same_time_are_asked_again_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
