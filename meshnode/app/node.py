@@ -106,7 +106,7 @@ class RunningNode:
         round_trips.start()
         parts.rotation.start()
         engine.supervisor.keep("own-address", self._make_own_address().settle)
-        engine.supervisor.keep("backups", self._make_backup_schedule().run_forever)
+        engine.supervisor.keep("backups", self._make_backup_schedule(round_trips).run_forever)
 
     async def drain(self) -> None:
         """Finish what is in flight, take nothing new. One part after the other, all within `limits.drain_ms` and a moment."""
@@ -175,7 +175,7 @@ class RunningNode:
             open_channel=parts.open_channel,
         )
 
-    def _make_backup_schedule(self) -> BackupSchedule:
+    def _make_backup_schedule(self, round_trips: RoundTrips) -> BackupSchedule:
         parts, engine, own = self._parts, self._parts.engine, self._parts.identity.node
         process = BackupProcess(
             config=parts.config,
@@ -187,7 +187,7 @@ class RunningNode:
             own=own,
             reports=parts.backups,
             activity=engine.activity,
-            own_clock=engine.site.own_clock,
+            stands_aside=round_trips.stands_aside,
             lease=DutyLease(
                 own=own, catalog=engine.world.catalog, lease_ms=parts.config.replication.lease_ms, key=BACKUP_RUNNER
             ),

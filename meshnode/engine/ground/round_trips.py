@@ -143,6 +143,10 @@ class RoundTrips:
         problems, warnings = self.own_clock.check()
         return problems or self.cut_off.problems(), warnings
 
+    def stands_aside(self) -> bool:
+        """Whether work for the whole cluster is better left to other nodes."""
+        return self.own_clock.is_doubted() or bool(self.cut_off.problems())
+
     async def ask_missing_again(self) -> bool:
         """After a moment, ask those once more who have not been there for a moment only; False where there are none."""
         since_ms = self.clock.wall_ms() - STARTING_MS

@@ -19,13 +19,12 @@ from meshnode.config import BackupSettings
 from meshnode.core.backup_report import BackupReport, decode_backup_report, encode_backup_report, is_due, plan_warnings
 from meshnode.core.keys import BACKUP_REPORT
 from meshnode.engine.ground.duty_lease import DutyLease
-from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.ports import Activity, Catalog, Clock, Put
 
 log = logging.getLogger("meshnode.engine")
 
 LOOK_MS: Final = 30_000
-"""Time from one look at the catalog to the next; a new target is seen at once."""
+"""Time from one look at the catalog to the next; a new target is seen at once, and so is that the node need not stand aside any more."""
 SETTING_LOOK_MS: Final = 1_000
 
 
@@ -77,7 +76,8 @@ class BackupSchedule:
     own: NodeId
     reports: BackupReports
     activity: Activity
-    own_clock: OwnClock
+    stands_aside: Callable[[], bool]
+    """Whether this node's clock is doubted, or it cannot read from peers as others can."""
     lease: DutyLease
     run: Callable[[str, tuple[str, ...], str], Awaitable[BackupOutcome]]
     """Makes a backup in a target that has the last good one, by its id, and reads these repositories anew. Raises MeshError."""
@@ -87,13 +87,13 @@ class BackupSchedule:
         """Look whether one is due, again and again."""
         clock, settings = self.reports.clock, self.reports.settings
         while True:
-            seen = settings.target, self.own_clock.is_doubted()
+            seen = settings.target, self.stands_aside()
             try:
                 await self.look_once()
             except (CatalogUnavailable, OutcomeUnknown) as error:
                 log.info("backup_not_looked_at", extra={"error": str(error)})
             began_ms = clock.monotonic_ms()
-            while (settings.target, self.own_clock.is_doubted()) == seen and clock.monotonic_ms() - began_ms < LOOK_MS:
+            while (settings.target, self.stands_aside()) == seen and clock.monotonic_ms() - began_ms < LOOK_MS:
                 await clock.sleep(SETTING_LOOK_MS)
 
     async def look_once(self) -> bool:
@@ -102,7 +102,7 @@ class BackupSchedule:
         target, now_ms = settings.target, self.reports.clock.wall_ms()
         is_told = report is not None and report.target == target
         self.metrics.set_backup(*((report.good_ms, report.not_saved) if report is not None and is_told else (0, 0)))
-        is_fit = not self.activity.is_draining() and not self.own_clock.is_doubted()
+        is_fit = not self.activity.is_draining() and not self.stands_aside()
         if not is_fit or not is_due(report, target, settings.interval_ms, now_ms):
             return False
         if not await self.lease.hold():

@@ -135,7 +135,7 @@ async def test_the_own_clock_is_judged_by_what_peers_said_last() -> None:
 
         trips.ping = ping
         await trips.measure_once()
-        assert (trips.own_clock.is_doubted(), bool(trips.own_clock.check()[0])) == verdict
+        assert (trips.stands_aside(), bool(trips.check()[0])) == verdict
 
 
 async def test_a_node_that_is_cut_off_says_so_and_looks_again_soon_however_long_the_interval(monkeypatch) -> None:
@@ -148,13 +148,13 @@ async def test_a_node_that_is_cut_off_says_so_and_looks_again_soon_however_long_
 
     async def noted(report) -> None:
         await note(report)
-        told.put_nowait(len(trips.check()[0]))
+        told.put_nowait((len(trips.check()[0]), trips.stands_aside()))
         if trips.check()[0]:
             network.ways_ms.clear()
 
     trips.cut_off.note = noted
     trips.start()
-    assert [await told.get() for _ in range(3)] == [0, 1, 0]
+    assert [await told.get() for _ in range(3)] == [(0, False), (1, True), (0, False)]
     await trips.supervisor.close()
 
 

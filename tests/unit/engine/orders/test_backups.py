@@ -12,7 +12,6 @@ from meshnode.catalog.memory import MemoryCatalog
 from meshnode.config import BackupSettings
 from meshnode.core.keys import BACKUP_REPORT, BACKUP_RUNNER
 from meshnode.engine.ground.duty_lease import DutyLease
-from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.orders.backups import BackupOutcome, BackupReports, BackupSchedule
 from meshnode.ports import Put
 
@@ -64,7 +63,7 @@ class Site:
             own=NodeId(name),
             reports=BackupReports(catalog=self.catalog, settings=BackupSettings(target="/b"), clock=self.clock),
             activity=self.activity,
-            own_clock=OwnClock(self.clock),
+            stands_aside=lambda: False,
             lease=DutyLease(own=NodeId(name), catalog=self.catalog, lease_ms=3_000, key=BACKUP_RUNNER),
             run=run or self.run,
             metrics=self.metrics,
@@ -93,15 +92,14 @@ async def test_a_backup_is_made_once_in_each_interval_by_whoever_looks_first():
     assert (report.node, report.backup, report.named) == ("n2", "two", ("a/b",))
 
 
-async def test_a_node_that_doubts_its_clock_makes_none_and_looks_again_once_it_is_believed():
+async def test_a_node_that_stands_aside_makes_none_and_looks_again_once_that_is_over():
     site = Site()
     node, waits = site.node("n1"), []
     site.outcomes = [BackupOutcome(backup="one")]
-    node.own_clock.await_peers()
+    node.stands_aside = lambda: not waits
 
     async def sleep(_duration_ms):
         waits.append(len(site.orders))
-        node.own_clock.note_heard({}, setting_ms=0)
         if len(waits) == 2:
             raise TimeoutError
 
