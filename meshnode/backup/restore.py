@@ -56,6 +56,8 @@ from meshnode.wire.transport import CHUNK_BYTES_MAX
 BRANCHES: Final = "refs/heads/"
 ONE_WRITE_BYTES: Final = 16 << 20
 """A shorter bundle has no room for more references than one write takes, and is not looked into."""
+REPLACEMENTS_MAX: Final = 10
+"""Attempts to take a name. Where pushes create repositories, one may take it while it is free; it is set aside like the first."""
 OWN_SETTING: Final = "backup.target"
 """The one setting that is not restored: a target belongs to one cluster, and this is another."""
 
@@ -100,9 +102,16 @@ class Restorer:
             return await self._create(saved, name, parts)
         waiting = self._beside(name, "restored")
         await self._create(saved, waiting, parts)
-        with contextlib.suppress(RepositoryNotFound):
-            await self._rename(name, self._beside(name, "replaced"))
-        return await self._rename(waiting, name)
+        for _ in range(REPLACEMENTS_MAX):
+            with contextlib.suppress(RepositoryNotFound):
+                await self._rename(name, self._beside(name, "replaced"))
+            with contextlib.suppress(RepositoryExists):
+                return await self._rename(waiting, name)
+        raise RepositoryExists(
+            "pushes create the name anew all the time: stop them, and rename the restored repository",
+            name=name,
+            restored=waiting,
+        )
 
     async def restore_all(
         self, manifest: Manifest, *, is_filling_up: bool, with_cluster: bool = False, at_once: int = 4

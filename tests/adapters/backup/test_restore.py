@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from meshnode.backup.library import Library
-from meshnode.backup.restore import Restorer, find_repository
+from meshnode.backup.restore import REPLACEMENTS_MAX, Restorer, find_repository
 from meshnode.backup.storage import StorageFailed
 from meshnode.base.errors import (
     Corrupt,
@@ -23,6 +23,7 @@ from meshnode.base.errors import (
     RepositoryNotFound,
 )
 from meshnode.base.ids import RepositoryName
+from meshnode.engine.ground.system import SystemEntropy
 from meshnode.v1 import backup_pb2, cluster_applications_pb2, repository_pb2
 from tests.adapters.backup.conftest import HOUR_MS, START_MS
 from tests.adapters.backup.fake_cluster import FakeCluster, git
@@ -122,6 +123,33 @@ async def test_replacing_keeps_the_living_one_and_needs_none(
     await restorer.restore(saved, NAME, is_replacing=True)
     (kept,) = [name for name in new.bundles if name != NAME]
     assert (kept.startswith("a/one.replaced-"), new.bundles[kept]) == (True, b"living")
+
+
+@pytest.mark.parametrize("pushes", [2, REPLACEMENTS_MAX])
+async def test_what_pushes_create_while_the_name_is_free_is_set_aside_too(
+    cluster, storage, back_up, new, restorer, *, pushes
+) -> None:
+    cluster.add(NAME)
+    saved = find_repository(await Library(storage).repositories(await back_up()), NAME)
+    coming, rename = [b"pushed"] * pushes, new.rename
+
+    async def raced(request):
+        if request.new_name == NAME and coming:
+            new.bundles[NAME] = coming.pop()
+            raise RepositoryExists("the new name is taken", name=NAME)
+        return await rename(request)
+
+    new.rename, new.bundles[NAME] = raced, b"living"
+    restorer = replace(restorer, entropy=SystemEntropy())
+    if pushes < REPLACEMENTS_MAX:
+        await restorer.restore(saved, NAME, is_replacing=True)
+        restored = NAME
+    else:
+        with pytest.raises(RepositoryExists, match="stop them") as refused:
+            await restorer.restore(saved, NAME, is_replacing=True)
+        restored = refused.value.fields["restored"]
+    assert b"git bundle" in new.bundles.pop(restored)
+    assert sorted(new.bundles.values()) == [b"living", *[b"pushed"] * pushes]
 
 
 async def test_a_damaged_part_creates_nothing(
