@@ -142,7 +142,8 @@ def user_settings(cluster: EtcdCluster, directory: Path, password: str, prefix: 
 async def test_a_user_that_may_only_read_its_prefix_is_told_of_the_room(
     locked_cluster: EtcdCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("meshnode.catalog.etcd_room.QUOTA_BYTES", 1_000)
+    for part in ("WARN_PART", "HISTORY_PART"):  # not the quota, which etcd tells itself from 3.6 on
+        monkeypatch.setattr(f"meshnode.catalog.etcd_room.{part}", 0)
     catalog = await EtcdCatalog.open(user_settings(locked_cluster, tmp_path, "open sesame"))
     try:
         size, history = (await catalog.room()).warnings
