@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from meshnode.base.errors import CatalogUnavailable, Corrupt
+from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import NodeId
 from meshnode.core.keys import round_trips_key
 from meshnode.core.round_trips import RoundTripReport, cut_off_from, decode_report
@@ -41,7 +41,7 @@ class CutOff:
 
     def is_suspected(self) -> bool:
         """Whether it is worth measuring again soon."""
-        return bool(self._silent)
+        return self._findings > 0
 
     def problems(self) -> tuple[str, ...]:
         """Why this node should get no traffic."""
@@ -51,7 +51,7 @@ class CutOff:
         return (f"it is cut off from {named}: `peer_unreachable` in its log says why",)
 
     async def _is_one_better_off(self, peers: tuple[NodeId, ...]) -> bool:
-        with suppress(CatalogUnavailable):
+        with suppress(MeshError):
             for entry in filter(None, await self.catalog.get([round_trips_key(peer) for peer in peers])):
                 with suppress(Corrupt):  # told by a newer version
                     if not cut_off_from(decode_report(entry.value), self.membership.online()):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshnode.base.errors import CatalogUnavailable
+from meshnode.base.errors import CatalogUnavailable, Forbidden
 from meshnode.catalog.memory import MemoryCatalog
 from meshnode.core.keys import round_trips_key
 from meshnode.core.round_trips import RoundTrip, RoundTripReport, encode_report
@@ -57,12 +57,13 @@ async def test_it_serves_on_where_nobody_is_known_to_do_better(told, offline):
     cut_off = await n1_with(told, offline)
     for _ in range(3):
         await cut_off.note(ALONE)
-    assert cut_off.problems() == ()
+    assert (cut_off.problems(), cut_off.is_suspected()) == ((), False)
 
 
-async def test_it_serves_on_without_the_catalog():
+@pytest.mark.parametrize("error", [CatalogUnavailable, Forbidden])
+async def test_it_serves_on_without_the_catalog(error):
     async def away(_call):
-        raise CatalogUnavailable("away")
+        raise error("no answer")
 
     cut_off = await n1_with(TOGETHER)
     cut_off.catalog = cut_off.catalog.client(away)
