@@ -76,6 +76,8 @@ class RoundTripMetrics(Protocol):
 class _Measurements:
     samples: deque[int] = field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
     unreachable_since_ms: int = 0
+    missed_ms: int = 0
+    """The same on the monotonic clock."""
     reason: str = ""
     ahead_ms: int | None = None
     """How far this node's clock is ahead, where the peer refuses calls for it; 0: it takes them; None: it did not say."""
@@ -149,8 +151,10 @@ class RoundTrips:
 
     async def ask_missing_again(self) -> bool:
         """After a moment, ask those once more who have not been there for a moment only; False where there are none."""
-        since_ms = self.clock.wall_ms() - STARTING_MS
-        missing = [peer for peer, measured in self._measured.items() if measured.unreachable_since_ms > since_ms]
+        since_ms = self.clock.monotonic_ms() - STARTING_MS
+        missing = [
+            peer for peer, one in self._measured.items() if one.unreachable_since_ms and one.missed_ms > since_ms
+        ]
         if missing:
             await self.clock.sleep(AGAIN_MS)
             await self._measure_all(missing)
@@ -220,7 +224,7 @@ class RoundTrips:
 
     def _note_unreachable(self, peer: NodeId, measured: _Measurements, error: MeshError) -> None:
         if not measured.unreachable_since_ms:
-            measured.unreachable_since_ms = self.clock.wall_ms()
+            measured.unreachable_since_ms, measured.missed_ms = self.clock.wall_ms(), self.clock.monotonic_ms()
             log.info("peer_unreachable", extra={"peer": peer, "error": str(error)})
         measured.reason = str(error)[:REASON_CHARACTERS_MAX]
         ahead_ms = error.fields.get("caller_ahead_ms")

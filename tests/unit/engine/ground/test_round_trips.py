@@ -28,6 +28,7 @@ from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.ports import Put
 from meshnode.telemetry.metrics import Metrics
 from tests.unit.engine.ground.test_cut_off import TOGETHER
+from tests.unit.engine.moves.test_catalog_gc import HandClock
 from tests.unit.rpc.fakes import FakeMembership, SystemClock, SystemEntropy, node_entry
 from tests.unit.wire.samples import N1, N2, N3
 
@@ -173,6 +174,14 @@ async def test_peers_that_start_at_the_same_time_are_asked_again_at_once(monkeyp
     await trips.measure_once()
     monkeypatch.setattr(round_trips, "STARTING_MS", 0)
     assert not await trips.ask_missing_again(), "it is away for longer than a start takes"
+
+
+async def test_a_clock_that_is_set_back_does_not_make_a_dead_peer_one_that_just_starts() -> None:
+    trips = trips_of(Network(n2=None), FakeMembership(), MemoryCatalog(), Metrics(node="n1", version="0.1.0"))
+    trips.clock = clock = HandClock()
+    await trips.measure_once()
+    clock.wall, clock.monotonic = clock.wall - 3_600_000, clock.monotonic + round_trips.STARTING_MS
+    assert not await trips.ask_missing_again()
 
 
 async def test_a_start_greets_every_peer_and_waits_for_none_that_is_away(monkeypatch: pytest.MonkeyPatch) -> None:
