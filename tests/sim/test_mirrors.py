@@ -97,6 +97,18 @@ def test_it_has_what_the_other_server_has_also_when_nodes_go() -> None:
     play(story)
 
 
+def test_it_follows_though_the_node_that_leads_it_is_cut_off_from_its_peers() -> None:
+    async def story(cluster: MemoryCluster, elsewhere: Elsewhere) -> None:
+        for node in ("n2", "n3"):
+            cluster.links.cut_both("n1", node)
+        elsewhere.references[TOPIC] = C
+        await cluster.clock.sleep(3 * LONG_MS)
+        assert await cluster.read("n3", NAME, TOPIC) == C
+        assert await state(cluster) == (URL, "")
+
+    play(story)
+
+
 def test_among_very_many_references_the_other_server_hears_first_of_those_that_new_work_stands_on(monkeypatch) -> None:
     monkeypatch.setattr("meshnode.engine.write.mirrors.HAVES_MAX", 3)
 

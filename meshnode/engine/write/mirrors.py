@@ -7,6 +7,9 @@ A mirror takes no other writes (`engine/write/ref_policy.py`), so nothing that s
 themselves for the one that leads, or one was held up by its disk or a slow fetch, the first round wins: who looked before that
 round writes nothing, for what it saw may be older. A server that shows nothing where there was something is not followed: it is
 more often broken than emptied.
+
+While a mirror is told of as failing, the next node in line tries too: the first may be cut off from its peers, and nobody else would
+write to the repository and so put it out of line.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from typing import Final
 
 from meshnode.base.background import in_background
 from meshnode.base.errors import InvalidRequest, MeshError
-from meshnode.base.ids import SYMBOLIC, ObjectId, RepositoryId, parse_repository_id
+from meshnode.base.ids import SYMBOLIC, NodeId, ObjectId, RepositoryId, parse_repository_id
 from meshnode.config import ImportSettings
 from meshnode.core.default_branch import BRANCHES
 from meshnode.core.keys import CONFIGS, config_key, mirror_key
@@ -103,7 +106,11 @@ class Mirrors:
         """Look at a mirror's turn whether it is this node's, and bring it up to date."""
         try:
             record = await self.writer.records.find_by_id(repository)
-            if record is None or record.state is not RepositoryState.ACTIVE or not self._is_led_here(record):
+            if record is None or record.state is not RepositoryState.ACTIVE:
+                return
+            line = self._line(record)
+            is_leading = self.site.own in line[:1]
+            if not is_leading and not (self.site.own in line[1:2] and await self._told_failure(repository)):
                 return
             at = await self.writer.records.read(record.key)
             if at.record is None or not at.config.mirror_of:
@@ -115,7 +122,8 @@ class Mirrors:
             except MeshError as error:
                 failure = str(error)[:FAILURE_CHARACTERS_MAX]
                 log.warning("mirror_failed", extra={"repository": record.name, "error": failure})
-            await self._tell(repository, failure, at.config_revision)
+            if is_leading or not failure:
+                await self._tell(repository, failure, at.config_revision)
         except MeshError as error:
             log.info("mirror_postponed", extra={"repository": repository, "error": str(error)})
         finally:
@@ -123,10 +131,16 @@ class Mirrors:
             if repository in self._due_ms:
                 self._due_ms[repository] = self.site.clock.monotonic_ms() + self.settings.mirror_interval_ms
 
-    def _is_led_here(self, record: Record) -> bool:
+    def _line(self, record: Record) -> list[NodeId]:
+        """The nodes that may lead it, in their order."""
         membership = self.writer.membership
         nodes = consistent_nodes(record, membership.partition(record.partition))
-        return next((node for node in nodes if membership.takes_work(node)), None) == self.site.own
+        return [node for node in nodes if membership.takes_work(node)]
+
+    async def _told_failure(self, repository: RepositoryId) -> str | None:
+        """Why it did not follow the last time; "": it did; None: nothing is told yet."""
+        (entry,) = await self.writer.records.get([mirror_key(repository)])
+        return None if entry is None else decode_mirror_state(entry.value).failure
 
     async def update(self, record: Record, url: str) -> bool:
         """Make a repository's references what they are at `url`; whether they were changed.
@@ -159,13 +173,12 @@ class Mirrors:
 
     async def _tell(self, repository: RepositoryId, failure: str, config_revision: int) -> None:
         """Note how it went, where that is news and the repository is still configured as it was."""
-        key = mirror_key(repository)
-        (entry,) = await self.writer.records.get([key])
-        if entry is not None and decode_mirror_state(entry.value).failure == failure:
+        if await self._told_failure(repository) == failure:
             return
         state = MirrorState(node=self.site.own, failure=failure, since_ms=self.site.clock.wall_ms())
         await self.site.catalog.transact(
-            [Compare(config_key(repository), config_revision)], [Put(key, encode_mirror_state(state))]
+            [Compare(config_key(repository), config_revision)],
+            [Put(mirror_key(repository), encode_mirror_state(state))],
         )
 
 
