@@ -9,13 +9,13 @@ tell, it stays ready, and serves the reads that it can.
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Final
 
 from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import NodeId
+from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.keys import round_trips_key
-from meshnode.core.round_trips import RoundTripReport, cut_off_from, decode_report
+from meshnode.core.round_trips import STALE_MS, RoundTripReport, cut_off_from, decode_report
 from meshnode.ports import Catalog, Membership
 
 FINDINGS_MIN: Final = 2
@@ -36,7 +36,7 @@ class CutOff:
     async def note(self, report: RoundTripReport) -> None:
         """Judge by this node's newest measurements."""
         silent = cut_off_from(report, self.membership.online())
-        is_found = bool(silent) and await self._is_one_better_off(silent[:NAMED_MAX])
+        is_found = bool(silent) and await self._is_one_better_off(silent[:NAMED_MAX], report.at_ms)
         self._silent, self._findings = silent, self._findings + 1 if is_found else 0
 
     def is_suspected(self) -> bool:
@@ -50,10 +50,11 @@ class CutOff:
         named = ", ".join(self._silent[:NAMED_MAX]) + (", ..." if len(self._silent) > NAMED_MAX else "")
         return (f"it is cut off from {named}: `peer_unreachable` in its log says why",)
 
-    async def _is_one_better_off(self, peers: tuple[NodeId, ...]) -> bool:
+    async def _is_one_better_off(self, peers: tuple[NodeId, ...], now_ms: int) -> bool:
         with suppress(MeshError):
             for entry in filter(None, await self.catalog.get([round_trips_key(peer) for peer in peers])):
                 with suppress(Corrupt):  # told by a newer version
-                    if not cut_off_from(decode_report(entry.value), self.membership.online()):
+                    told = decode_report(entry.value)
+                    if now_ms - told.at_ms <= STALE_MS and not cut_off_from(told, self.membership.online()):
                         return True
         return False

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from meshnode.base.errors import CatalogUnavailable, Forbidden
 from meshnode.catalog.memory import MemoryCatalog
 from meshnode.core.keys import round_trips_key
-from meshnode.core.round_trips import RoundTrip, RoundTripReport, encode_report
+from meshnode.core.round_trips import STALE_MS, RoundTrip, RoundTripReport, encode_report
 from meshnode.engine.ground.cut_off import CutOff
 from meshnode.ports import Put
 from tests.unit.rpc.fakes import FakeMembership
@@ -20,7 +22,7 @@ def report(node, *silent):
         RoundTrip(peer=peer, min_us=0, median_us=0, samples=0, unreachable_since_ms=int(peer in silent))
         for peer in peers
     ]
-    return RoundTripReport(node=node, at_ms=1, trips=tuple(trips))
+    return RoundTripReport(node=node, at_ms=STALE_MS + 1, trips=tuple(trips))
 
 
 ALONE, WELL = report(N1, N2, N3), report(N1)
@@ -50,6 +52,7 @@ async def test_it_is_so_from_the_second_finding_in_a_row_until_the_first_that_is
         pytest.param(
             {N2: encode_report(report(N2, N1, N3)), N3: encode_report(report(N3, N1, N2))}, (), id="all are alone"
         ),
+        pytest.param({N2: encode_report(replace(report(N2), at_ms=0))}, (), id="what is told is old"),
         pytest.param({N2: b"{}"}, (), id="nothing is told that can be read"),
     ],
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -11,7 +12,7 @@ from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import CatalogCall, MemoryCatalog
 from meshnode.config import ReplicationSettings
 from meshnode.core.keys import ROUND_TRIPS, round_trips_key
-from meshnode.core.round_trips import decode_report
+from meshnode.core.round_trips import decode_report, encode_report
 from meshnode.engine.ground import round_trips
 from meshnode.engine.ground.cut_off import CutOff
 from meshnode.engine.ground.own_clock import OwnClock
@@ -27,7 +28,7 @@ from meshnode.engine.ground.round_trips import (
 from meshnode.engine.ground.supervisor import Supervisor
 from meshnode.ports import Put
 from meshnode.telemetry.metrics import Metrics
-from tests.unit.engine.ground.test_cut_off import TOGETHER
+from tests.unit.engine.ground.test_cut_off import report as report_of
 from tests.unit.engine.moves.test_catalog_gc import HandClock
 from tests.unit.rpc.fakes import FakeMembership, SystemClock, SystemEntropy, node_entry
 from tests.unit.wire.samples import N1, N2, N3
@@ -142,7 +143,8 @@ async def test_the_own_clock_is_judged_by_what_peers_said_last() -> None:
 async def test_a_node_that_is_cut_off_says_so_and_looks_again_soon_however_long_the_interval(monkeypatch) -> None:
     monkeypatch.setattr(round_trips, "UNWELL_MS", 1)
     network, catalog = Network(n2=None, n3=None), MemoryCatalog()
-    await catalog.transact([], [Put(round_trips_key(node), value) for node, value in TOGETHER.items()])
+    fresh = replace(report_of(N2, N1), at_ms=SystemClock().wall_ms() + 3_600_000)  # however slow this machine is
+    await catalog.transact([], [Put(round_trips_key(N2), encode_report(fresh))])
     trips = trips_of(network, FakeMembership(), catalog, Metrics(node="n1", version="0.1.0"))
     trips.settings = ReplicationSettings(round_trip_interval_ms=3_600_000)
     told, note = asyncio.Queue(), trips.cut_off.note
