@@ -3,7 +3,7 @@
     doubted   it has stepped since peers were asked, or no majority of those that answered, this node included, agrees with it
     off       such a majority finds it ahead, or finds it behind
 
-While it is doubted, the node ends nothing by its time: no backup is made or deleted, nothing expires. While it is off, the node is
+While it is doubted, the node ends nothing by its time: no backup begins, nothing expires. While it is off, the node is
 not ready. However the clocks differ, the middle one is never off, so somebody serves reads.
 
 A refusal is not signed. Who forges one can keep this node from working, as he can by dropping its calls, and no more.
@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from meshnode.base.ids import NodeId
+from meshnode.core.quorum import quorum_size
 from meshnode.ports import Clock
 
 STEP_MS: Final = 10_000
@@ -57,7 +58,7 @@ class OwnClock:
             return (), ()
         for sign, how in ((1, "ahead of"), (-1, "behind")):
             peers = sorted(peer for peer, ms in self._ahead_ms.items() if sign * ms > 0)
-            if 2 * len(peers) > len(self._ahead_ms) + 1:
+            if len(peers) >= quorum_size(len(self._ahead_ms) + 1):
                 return (f"its clock is {how} those of {', '.join(peers)}, which refuse its calls: set it by NTP",), ()
         peers = sorted(peer for peer, ms in self._ahead_ms.items() if ms)
         return (), (
@@ -65,4 +66,5 @@ class OwnClock:
         )
 
     def _is_outvoted(self) -> bool:
-        return 2 * sum(map(bool, self._ahead_ms.values())) >= len(self._ahead_ms) + 1
+        agreeing = 1 + sum(not ms for ms in self._ahead_ms.values())
+        return agreeing < quorum_size(len(self._ahead_ms) + 1)
