@@ -27,6 +27,7 @@ from meshnode.backup.storage import FileMissing, Storage, StorageFailed
 from meshnode.backup.workers import for_each
 from meshnode.base.errors import (
     Corrupt,
+    Fenced,
     InvalidRequest,
     MeshError,
     NotFound,
@@ -95,6 +96,7 @@ class Restorer:
 
         Raises:
             RepositoryExists: the name is taken, and not to be taken from who has it. NotFound: no such generation.
+            Fenced: pushes took the name each time that it was free.
             Corrupt, StorageFailed: the backup is damaged or cannot be read. MeshError: as the cluster answers.
         """
         parts = _parts_up_to(saved, generation)
@@ -107,7 +109,7 @@ class Restorer:
                 await self._rename(name, self._beside(name, "replaced"))
             with contextlib.suppress(RepositoryExists):
                 return await self._rename(waiting, name)
-        raise RepositoryExists(
+        raise Fenced(
             "pushes create the name anew all the time: stop them, and rename the restored repository",
             name=name,
             restored=waiting,

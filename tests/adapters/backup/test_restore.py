@@ -16,6 +16,7 @@ from meshnode.backup.restore import REPLACEMENTS_MAX, Restorer, find_repository
 from meshnode.backup.storage import StorageFailed
 from meshnode.base.errors import (
     Corrupt,
+    Fenced,
     InvalidRequest,
     NotFound,
     PeerUnavailable,
@@ -145,7 +146,7 @@ async def test_what_pushes_create_while_the_name_is_free_is_set_aside_too(
         await restorer.restore(saved, NAME, is_replacing=True)
         restored = NAME
     else:
-        with pytest.raises(RepositoryExists, match="stop them") as refused:
+        with pytest.raises(Fenced, match="stop them") as refused:
             await restorer.restore(saved, NAME, is_replacing=True)
         restored = refused.value.fields["restored"]
     assert b"git bundle" in new.bundles.pop(restored)
