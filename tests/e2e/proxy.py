@@ -17,6 +17,8 @@ import time
 from collections.abc import Iterator
 
 _CHUNK = 65_536
+_BUFFER_BYTES = 1 << 20
+"""What a stalled proxy still takes in. Left to itself the kernel may grow a buffer to 32 MB, which holds a whole pack."""
 _POLL_MS = 20
 _STALL_S = 120
 """Longest stall: longer than any test."""
@@ -86,6 +88,9 @@ class Proxy:
                 client.close()
                 continue
             node.settimeout(None)
+            for source, stall_after in ((client, self._stall_up_after), (node, self._stall_down_after)):
+                if stall_after >= 0:
+                    source.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
             record = bytearray()
             self.recorded.append(record)
             self._open |= {client, node}
