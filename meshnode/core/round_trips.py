@@ -25,6 +25,8 @@ SAMPLES_MIN: Final = 6
 """Measurements of a round trip before it is warned of: the first ones are those of nodes that were just started, and busy."""
 WARNINGS_MAX: Final = 20
 REASON_CHARACTERS_MAX: Final = 200
+LOSES_LONG: Final = "a short call was answered and a long one was not: look for lost packets, and at the MTU of the way"
+"""A reason that is shown beside the warning: no other tool of an operator's tells it as plainly."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -137,13 +139,14 @@ def _trip(fields: Fields) -> RoundTrip:
 def _unreachable(reports: Sequence[RoundTripReport]) -> list[str]:
     """One line for each peer that somebody cannot reach."""
     found: dict[NodeId, list[tuple[NodeId, int]]] = {}
+    losing = {trip.peer for report in reports for trip in report.trips if trip.reason == LOSES_LONG}
     for report in reports:
         for trip in report.trips:
             if trip.unreachable_since_ms:
                 found.setdefault(trip.peer, []).append((report.node, trip.unreachable_since_ms))
     return [
         f"{peer} cannot be reached from {', '.join(node for node, _ in sorted(seen))}"
-        f" since {_time_text(min(since for _, since in seen))}"
+        f" since {_time_text(min(since for _, since in seen))}{f'; {LOSES_LONG}' if peer in losing else ''}"
         for peer, seen in sorted(found.items())
     ]
 

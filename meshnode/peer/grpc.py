@@ -43,11 +43,16 @@ from meshnode.wire.rounds import key_message, key_of
 from meshnode.wire.stage import open_message, stage_messages, vote_of
 from meshnode.wire.status import error_from_call
 from meshnode.wire.transport import REQUEST_ID_KEY
+from meshnode.wire.varint import varint
 from meshnode.wire.whole_rounds import is_short
 
 _SERVICE: Final = "/mesh.v1.ReplicationService/"
 
 OIDS_PER_MESSAGE: Final = 20_000
+LONG_PING_BYTES: Final = 10_000
+"""More than a jumbo frame holds, and less than TCP sends before its first answer."""
+_BALLAST: Final = b"\x7a" + varint(LONG_PING_BYTES) + bytes(LONG_PING_BYTES)
+"""Field 15, which a health request does not have: every version reads past it."""
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -228,10 +233,10 @@ class GrpcPeers:
         channel = await self._channels.to(node)
         return channel.stream(method, messages, timeout_ms=timeout_ms, metadata=metadata)
 
-    async def ping(self, node: NodeId) -> None:
+    async def ping(self, node: NodeId, *, is_long: bool = False) -> None:
         """Ask a node for nothing but an answer, whatever it says of its health. Raises PeerUnavailable."""
         try:
-            await self.forward_unary(node, HEALTH, b"", (), timeout_ms=self._timeouts.ping_ms)
+            await self.forward_unary(node, HEALTH, _BALLAST if is_long else b"", (), timeout_ms=self._timeouts.ping_ms)
         except PeerUnavailable:
             raise
         except MeshError as error:

@@ -148,7 +148,7 @@ class MemoryPeers:
         finally:
             await close(pack)
 
-    async def ping(self, node: NodeId) -> None:
+    async def ping(self, node: NodeId, *, is_long: bool = False) -> None:  # noqa: ARG002 - no packets here
         """Ask a node for nothing but an answer."""
         self._target(node)
         self.links.check_answer(self.own, node)

@@ -198,8 +198,8 @@ class Peers(Protocol):
         """`ReplicaStore.forget` of the peer."""
         ...
 
-    async def ping(self, node: NodeId) -> None:
-        """Ask a node for nothing but an answer."""
+    async def ping(self, node: NodeId, *, is_long: bool = False) -> None:
+        """Ask a node for nothing but an answer; with a call that `is_long` enough to fill a packet of any network, as a round does."""
         ...
 
 

@@ -268,7 +268,7 @@ class SimPeers:
         for chunk in await self.call(node, gather):
             yield chunk
 
-    async def ping(self, node: NodeId) -> None:
+    async def ping(self, node: NodeId, *, is_long: bool = False) -> None:  # noqa: ARG002 - no packets here
         """Ask a node for nothing but an answer."""
 
         async def answer(_engine: NodeEngine) -> None:

@@ -7,6 +7,7 @@ is not busy. So the best of the window says what the network takes, the median w
 asked, the next ones by name in a ring, so that large clusters are covered by all nodes together. The account is told once
 a minute, and sooner where a peer comes or goes or its round trip changes for good. Who refuses a call for its time
 tells what to think of this node's clock (`own_clock.py`); who does not answer, whether it is cut off (`cut_off.py`).
+A peer that is new, or was away, counts as reached once it has answered a long call too.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import asyncio
 import logging
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import field
 from functools import partial
@@ -27,7 +28,7 @@ from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ReplicationSettings
 from meshnode.core.keys import round_trips_key
-from meshnode.core.round_trips import REASON_CHARACTERS_MAX, RoundTrip, RoundTripReport, encode_report
+from meshnode.core.round_trips import LOSES_LONG, REASON_CHARACTERS_MAX, RoundTrip, RoundTripReport, encode_report
 from meshnode.engine.ground.cut_off import CutOff
 from meshnode.engine.ground.intervals import elapse
 from meshnode.engine.ground.own_clock import OwnClock
@@ -56,8 +57,13 @@ CHANGED: Final = 0.25
 """Share by which the best of a window changes before it is told out of turn."""
 CHANGED_US_MIN: Final = 1_000
 
-Ping = Callable[[NodeId], Awaitable[None]]
-"""One call to a peer and back. Raises PeerUnavailable."""
+
+class Ping(Protocol):
+    """`ports.Peers.ping`."""
+
+    async def __call__(self, node: NodeId, *, is_long: bool = False) -> None:
+        """One call to a peer and back. Raises PeerUnavailable."""
+        ...
 
 
 class RoundTripMetrics(Protocol):
@@ -79,6 +85,8 @@ class _Measurements:
     missed_ms: int = 0
     """The same on the monotonic clock."""
     reason: str = ""
+    loses_long: bool = False
+    """Whether the last long call was not answered, though a short one just before it was."""
     ahead_ms: int | None = None
     """How far this node's clock is ahead, where the peer refuses calls for it; 0: it takes them; None: it did not say."""
 
@@ -210,6 +218,7 @@ class RoundTrips:
             try:
                 if is_new:
                     await self.ping(peer)  # connects
+                    await self._ping_long(peer, measured)
                 for _ in range(FIRST_SAMPLES if is_new else 1):
                     started_s = self.now_s()
                     await self.ping(peer)
@@ -222,11 +231,24 @@ class RoundTrips:
         measured.unreachable_since_ms, measured.reason, measured.ahead_ms = 0, "", 0
         self.metrics.set_round_trip(peer, min(measured.samples) / 1_000_000)
 
+    async def _ping_long(self, peer: NodeId, measured: _Measurements) -> None:
+        """A way that loses full packets carries short calls, and no write."""
+        try:
+            await self.ping(peer, is_long=True)
+        except MeshError:
+            if not measured.loses_long:
+                log.warning("peer_takes_only_short_calls", extra={"peer": peer, "detail": LOSES_LONG})
+            measured.loses_long = True
+            raise
+        measured.loses_long = False
+
     def _note_unreachable(self, peer: NodeId, measured: _Measurements, error: MeshError) -> None:
         if not measured.unreachable_since_ms:
             measured.unreachable_since_ms, measured.missed_ms = self.clock.wall_ms(), self.clock.monotonic_ms()
             log.info("peer_unreachable", extra={"peer": peer, "error": str(error)})
-        measured.reason = str(error)[:REASON_CHARACTERS_MAX]
+        if error.fields.get("is_untouched"):  # now there is no connection at all
+            measured.loses_long = False
+        measured.reason = LOSES_LONG if measured.loses_long else str(error)[:REASON_CHARACTERS_MAX]
         ahead_ms = error.fields.get("caller_ahead_ms")
         measured.ahead_ms = ahead_ms if isinstance(ahead_ms, int) else None
         measured.samples.clear()  # what it took before says nothing of the network it comes back by

@@ -9,6 +9,7 @@ import pytest
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import NodeId
 from meshnode.core.round_trips import (
+    LOSES_LONG,
     SAMPLES_MIN,
     STALE_MS,
     WARNINGS_MAX,
@@ -86,6 +87,12 @@ def test_who_cannot_be_reached_is_named_with_by_whom_and_since_when() -> None:
     assert warnings(report("n2", n1=1_000, n3=0), report("n1", n2=1_000, n3=0)) == (
         "n3 cannot be reached from n1, n2 since 2023-11-14T22:12:20Z",
     )
+
+
+def test_a_way_that_loses_only_long_calls_is_named_as_such() -> None:
+    told = report("n1", n2=0, n3=0)
+    told = replace(told, trips=(told.trips[0], replace(told.trips[1], reason=LOSES_LONG)))
+    assert [line.endswith("MTU of the way") for line in warnings(told)] == [False, True]
 
 
 def test_what_a_dead_node_said_or_anyone_long_ago_is_no_warning() -> None:

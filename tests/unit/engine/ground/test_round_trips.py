@@ -12,7 +12,7 @@ from meshnode.base.ids import NodeId
 from meshnode.catalog.memory import CatalogCall, MemoryCatalog
 from meshnode.config import ReplicationSettings
 from meshnode.core.keys import ROUND_TRIPS, round_trips_key
-from meshnode.core.round_trips import decode_report, encode_report
+from meshnode.core.round_trips import LOSES_LONG, decode_report, encode_report
 from meshnode.engine.ground import round_trips
 from meshnode.engine.ground.cut_off import CutOff
 from meshnode.engine.ground.own_clock import OwnClock
@@ -45,15 +45,20 @@ class Network:
         self.now = 0.0
         self.running = self.most = 0
         self.connected: set[NodeId] = set()
+        self.long_calls = 0
+        self.loses_long = False
 
-    async def ping(self, node: NodeId) -> None:
+    async def ping(self, node: NodeId, *, is_long: bool = False) -> None:
+        self.long_calls += is_long
         self.running += 1
         self.most = max(self.most, self.running)
         try:
             await asyncio.sleep(0)
             way_ms = self.ways_ms.get(node, 1.0)
             if way_ms is None:
-                raise PeerUnavailable("not there", node=node)
+                raise PeerUnavailable("not there", node=node, is_untouched=True)
+            if is_long and self.loses_long:
+                raise PeerUnavailable("no answer", node=node)
             self.now += way_ms / 1_000 + (0 if node in self.connected else CONNECT_S)
             self.connected.add(node)
         finally:
@@ -118,6 +123,23 @@ async def test_a_peer_that_goes_is_told_with_since_when_and_starts_anew_when_it_
     assert 'peer="n2"' not in metrics.render().decode()
 
 
+async def test_a_peer_is_not_reached_while_long_calls_are_lost_and_gets_none_while_all_is_well() -> None:
+    network, membership = Network(), FakeMembership({N1: node_entry(N1), N2: node_entry(N2)})
+    trips = trips_of(network, membership, MemoryCatalog(), Metrics(node="n1", version="0.1.0"))
+
+    async def reason() -> str:
+        (trip,) = (await trips.measure_once()).trips
+        assert bool(trip.unreachable_since_ms) == bool(trip.reason)
+        return trip.reason
+
+    network.loses_long = True
+    assert [await reason(), await reason()] == [LOSES_LONG] * 2
+    network.ways_ms["n2"] = None
+    assert "not there" in await reason()
+    network.ways_ms["n2"], network.loses_long, network.long_calls = 1.0, False, 0
+    assert ([await reason() for _ in range(3)], network.long_calls) == ([""] * 3, 1)
+
+
 async def test_the_own_clock_is_judged_by_what_peers_said_last() -> None:
     membership = FakeMembership({node: node_entry(node) for node in (N1, N2, N3)})
     trips = trips_of(Network(), membership, MemoryCatalog(), Metrics(node="n1", version="0.1.0"))
@@ -131,7 +153,7 @@ async def test_the_own_clock_is_judged_by_what_peers_said_last() -> None:
         ({N2: away, N3: away}, (False, False)),
     ):
 
-        async def ping(node: NodeId, answers=answers) -> None:
+        async def ping(node: NodeId, answers=answers, **_) -> None:
             if answers[node] is not None:
                 raise answers[node]
 
