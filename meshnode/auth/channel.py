@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import weakref
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -58,6 +59,9 @@ BULK_BYTES_MIN: Final = 512 << 10
 
 BULK_WARM_MS: Final = 60_000
 """How often their connection carries a health call while the other one is in use: a firewall forgets an idle one without a word."""
+BULK_PROBE_MS: Final = 2_000
+"""The same while calls are open there. That the other side has given a connection up shows only when something is sent, and gRPC
+sends no keep-alive for a minute while one of its pings is unanswered."""
 
 HEALTH: Final = "/grpc.health.v1.Health/Check"
 HEALTH_MS: Final = 30_000
@@ -152,7 +156,9 @@ class SignedChannel:
         if has_bulk_apart:
             self._bulk = self._dial(self._options)
         self._warmed_ms = clock.monotonic_ms()
-        self._warming: asyncio.Task[None] | None = None
+        self._warming: set[asyncio.Task[None]] = set()
+        self._streams: weakref.WeakSet[SignedStream] = weakref.WeakSet()
+        self._long_requests = 0
         self.target = target
 
     async def unary(
@@ -195,13 +201,15 @@ class SignedChannel:
         channel: grpc.aio.Channel | None = None,
     ) -> bytes:
         signed, all_metadata = await self._trust.sign(method, body, metadata, is_read=is_read, audiences=audiences)
-        channel = channel or self._choose(is_bulk=len(body) >= BULK_BYTES_MIN)
+        is_long = len(body) >= BULK_BYTES_MIN
+        channel = channel or self._choose(is_bulk=is_long)
         open_call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(method)
         try:
             call = open_call(body, timeout=timeout_ms / 1000, metadata=all_metadata)
         except grpc.aio.UsageError:  # the channel is closed
             raise closed_meanwhile() from None
         sent = MessageTrace.of(body)
+        self._long_requests += is_long
         try:
             answer = await call
             trailing = trailing_of(await call.trailing_metadata())
@@ -214,6 +222,7 @@ class SignedChannel:
                 raise
             raise closed_meanwhile() from None
         finally:
+            self._long_requests -= is_long
             del call  # whoever keeps a failure keeps this frame
         self._trust.check_ok(signed, detail, trailing, request=sent, response=MessageTrace.of(answer))
         return answer
@@ -233,7 +242,7 @@ class SignedChannel:
         `timeout_ms` counts from now on. `is_read` as in `unary`; it matters where there is a single request message.
         """
         check_timeout(timeout_ms)
-        return SignedStream(
+        stream = SignedStream(
             self._choose(is_bulk=True),
             self._trust,
             method,
@@ -243,6 +252,9 @@ class SignedChannel:
             clock=self._clock,
             is_read=is_read,
         )
+        if self._bulk is not self._channel:
+            self._streams.add(stream)
+        return stream
 
     def _choose(self, *, is_bulk: bool) -> grpc.aio.Channel:
         """The connection for a call. Each call has the second one made, and none waits for that or fails by it.
@@ -253,10 +265,18 @@ class SignedChannel:
         if self._bulk is self._channel:
             return self._channel
         is_ready = self._bulk.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY
-        if is_ready and (now_ms := self._clock.monotonic_ms()) - self._warmed_ms >= BULK_WARM_MS:
-            self._warmed_ms = now_ms
-            self._warming = asyncio.create_task(self._warm(), name="bulk-health")
+        if is_ready and self._is_warming_due():
+            self._warmed_ms = self._clock.monotonic_ms()
+            warming = asyncio.create_task(self._warm(), name="bulk-health")
+            self._warming.add(warming)
+            warming.add_done_callback(self._warming.discard)
         return self._bulk if is_bulk and is_ready and not has_failed(self._channel) else self._channel
+
+    def _is_warming_due(self) -> bool:
+        since_ms = self._clock.monotonic_ms() - self._warmed_ms
+        if since_ms < BULK_PROBE_MS:
+            return False
+        return since_ms >= BULK_WARM_MS or self._long_requests > 0 or any(not one.is_over for one in self._streams)
 
     async def _warm(self) -> None:
         with suppress(CallFailed):
@@ -286,8 +306,8 @@ class SignedChannel:
         await self._channel.close()
         await self._bulk.close()
         await self._search.ended()
-        if self._warming is not None:
-            await asyncio.wait({self._warming})  # its call has ended with the connection
+        if self._warming:
+            await asyncio.wait(self._warming)  # their calls have ended with the connection
 
 
 def dial(target: str, credentials: grpc.ChannelCredentials | None, options: list[tuple[str, int]]) -> grpc.aio.Channel:

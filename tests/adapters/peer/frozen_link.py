@@ -8,6 +8,8 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+_PING_BYTES_MAX = 100
+
 
 class FrozenLink:
     """Passes bytes on to `target_port` until `freeze`, and again after `thaw`."""
@@ -25,6 +27,12 @@ class FrozenLink:
         """New connections are closed at once."""
         self.is_full = asyncio.Event()
         self.carried: Counter[asyncio.StreamReader] = Counter()
+        self._sources: set[asyncio.StreamReader] = set()
+        self._forgotten: set[asyncio.StreamReader] = set()
+
+    def forget(self) -> None:
+        """Lose what is said on the connections that are there, and close each when more than a ping comes."""
+        self._forgotten |= self._sources
 
     def freeze(self) -> None:
         """Let nothing through any more, in either direction."""
@@ -43,12 +51,17 @@ class FrozenLink:
         there, back = await asyncio.open_connection("127.0.0.1", self._target_port)
         self._writers.add(back)
         for source, target in ((reader, back), (there, writer)):
+            self._sources.add(source)
             pump = asyncio.create_task(self._pump(source, target))
             self._pumps.add(pump)
 
     async def _pump(self, source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
         with suppress(ConnectionError):
             while data := await source.read(1 << 16):
+                if source in self._forgotten:
+                    if len(data) > _PING_BYTES_MAX:
+                        break
+                    continue
                 self.carried[source] += len(data)
                 if self.carried[source] > self.bytes_max:
                     self.is_full.set()

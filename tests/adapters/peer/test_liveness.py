@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import grpc
 import pytest
 
-from meshnode.auth.channel import BULK_BYTES_MIN, BULK_WARM_MS, HEALTH, SignedChannel
+from meshnode.auth.channel import BULK_BYTES_MIN, BULK_PROBE_MS, BULK_WARM_MS, HEALTH, SignedChannel
 from meshnode.base.errors import PeerUnavailable
 from meshnode.base.ids import Generation, NodeId
 from meshnode.config import LimitSettings, ReplicationSettings
@@ -19,6 +19,9 @@ from meshnode.peer.grpc import GrpcPeers
 from meshnode.peer.liveness import WatchedChannel
 from meshnode.peer.remote_transport import GrpcTransport
 from meshnode.ports import GitService, StageChunk, StageMessage, StageOpen
+from meshnode.v1 import replication_pb2 as pb
+from meshnode.wire.rounds import key_message
+from meshnode.wire.varint import varint
 from tests.adapters.peer.frozen_link import FrozenLink, frozen_link
 from tests.adapters.peer.test_remote_transport import REQUEST
 from tests.sim.virtual_time import run_virtual
@@ -91,6 +94,10 @@ async def _endless() -> AsyncIterator[StageMessage]:
         await asyncio.sleep(0.01)
 
 
+def _ballast(size: int) -> bytes:
+    return b"\x7a" + varint(size) + bytes(size)
+
+
 async def _fetch(way: Way) -> None:
     async for _ in way.peers.fetch_objects(N2, KEY, [], []):
         pass
@@ -118,11 +125,45 @@ async def test_the_connection_for_streams_is_not_left_idle(way: Way) -> None:
     await connect_both(way)
     before, (channel,) = way.link.carried.copy(), way.dialled
     await way.peers.ping(N2)
-    assert channel._warming is None
+    assert not channel._warming
     channel._warmed_ms -= BULK_WARM_MS
     await way.peers.ping(N2)
-    await channel._warming
+    await asyncio.gather(*channel._warming)
     assert sum(size > 300 for size in (way.link.carried - before).values()) == 4, "a signed call and answer on each"
+
+
+async def test_the_connection_for_streams_is_probed_only_while_calls_are_open_there(way: Way) -> None:
+    await connect_both(way)
+    await _fetch(way)
+    await way.peers.forward_unary(N2, HEALTH, _ballast(BULK_BYTES_MIN), (), timeout_ms=60_000)
+    (channel,) = way.dialled
+    before_ms = channel._warmed_ms = channel._clock.monotonic_ms() - BULK_PROBE_MS
+    await way.peers.ping(N2)
+    assert channel._warmed_ms == before_ms
+
+
+@pytest.mark.parametrize("bulk", ["stream", "long request"])
+async def test_a_call_ends_whose_connection_the_other_side_has_given_up_without_a_word(way: Way, bulk: str) -> None:
+    """Health calls get through on a new connection, so the node is not silent; gRPC alone would take a minute."""
+    await connect_both(way)
+    way.replication.gate = asyncio.Event()
+    abort = pb.AbortRequest(key=key_message(KEY), round_id=ROUND_ID).SerializeToString() + _ballast(BULK_BYTES_MIN)
+    waiting = asyncio.create_task(
+        _fetch(way)
+        if bulk == "stream"
+        else way.peers.forward_unary(N2, "/mesh.v1.ReplicationService/Abort", abort, (), timeout_ms=600_000)
+    )
+    await way.replication.begun.wait()
+    way.link.forget()
+    with pytest.raises(PeerUnavailable):
+        await asyncio.wait_for(waiting, 40)
+
+
+async def test_a_long_health_call_is_answered_and_fills_a_jumbo_frame(way: Way) -> None:
+    await connect_both(way)
+    before = way.link.carried.copy()
+    await way.peers.ping(N2, is_long=True)
+    assert 9_000 < max((way.link.carried - before).values()) < 14_000
 
 
 @pytest.mark.parametrize("is_bulk_back", [True, False])
