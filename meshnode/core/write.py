@@ -227,9 +227,13 @@ class WriteRound:
     partition: Partition
     invited: frozenset[NodeId]
     """Everyone the round is sent to, the coordinator and learners included."""
+    stragglers: frozenset[NodeId] = frozenset()
+    """Those for whom there is no grace."""
     phase: Phase = Phase.VOTING
     granted: set[NodeId] = field(default_factory=set)
     missing: dict[NodeId, str] = field(default_factory=dict)
+    late: frozenset[NodeId] = frozenset()
+    """Those whom the grace was not enough for."""
     is_overtaken: bool = False
     """Whether a participant has applied what was published since on the same base: then this round never can be."""
     is_grace_started: bool = False
@@ -276,8 +280,8 @@ class WriteRound:
                 if node not in self.granted and not self._is_read_replica(node):
                     self.missing[node] = reason
             case GraceElapsed() | VotingDeadline():
-                for node in self._outstanding():
-                    self.missing[node] = "no vote in time"
+                self.late = frozenset(self._outstanding() if isinstance(event, GraceElapsed) else ())
+                self._give_up_outstanding()
             case _:
                 assert_never(event)
         return self._after_vote()
@@ -292,12 +296,16 @@ class WriteRound:
             return self._refuse_without_quorum()
         if self.own not in self.granted or not has_quorum(self.granted & believed, self.partition.replicas):
             return []
-        if not outstanding:
+        if outstanding <= self.stragglers:
+            self._give_up_outstanding()
             return self._publish(self.base, self.partition)
         if not self.is_grace_started:
             self.is_grace_started = True
             return [StartGrace()]
         return []
+
+    def _give_up_outstanding(self) -> None:
+        self.missing.update(dict.fromkeys(self._outstanding(), "no vote in time"))
 
     def _believed(self) -> set[NodeId]:
         if self.base is None:

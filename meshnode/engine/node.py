@@ -350,11 +350,11 @@ class NodeEngine:
         self.driver = RoundDriver(
             site=self.site,
             records=self.records,
+            membership=self.membership,
             peers=self.peers,
             participant=self.participant,
             settings=replication,
             driven=self.replicas.driven,
-            on_unreachable=self.membership.suspect,
             on_led=self._on_led,
         )
         self.writer = Writer(
@@ -513,6 +513,7 @@ class NodeEngine:
         """
         self._notes.start()
         self.replicas.start()
+        self.activity.check_with(lambda: ((), self.driver.stragglers.warnings()))
         if self.world.catalog_ping is not None:
             self.lease.waits.start(self.world.catalog_ping)
             self.activity.check_with(lambda: ((), self.lease.waits.warnings()))

@@ -93,6 +93,8 @@ class ClusterMembership:
         self._control = MoveControl()
         self._avoided: dict[NodeId, AvoidOrder] = {}
         self._suspects: dict[NodeId, int] = {}
+        self.stragglers: frozenset[NodeId] = frozenset()
+        """Peers that keep answering this node too late (`engine/write/stragglers.py`)."""
         self._heard_ms = site.clock.monotonic_ms()
         self._applications: list[Application] = []
         self._readings = 0
@@ -258,8 +260,8 @@ class ClusterMembership:
         return self._clock.monotonic_ms() - self._heard_ms
 
     def is_suspect(self, node: NodeId) -> bool:
-        """Whether the node failed to answer within the last second, or its disk does."""
-        if self.is_stalled(node):
+        """Whether the node failed to answer within the last second, straggles, or its disk hangs."""
+        if node in self.stragglers or self.is_stalled(node):
             return True
         until = self._suspects.get(node)
         if until is None:

@@ -24,11 +24,13 @@ from meshnode.core.keys import config_key, partition_key, record_key
 from meshnode.core.record import Record, encode_record
 from meshnode.core.round import Round
 from meshnode.core.write import Finish, WriteRound
+from meshnode.engine.ground.membership import ClusterMembership
 from meshnode.engine.ground.records import RecordAt, Records, listing_mark
 from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.participant import Participant
 from meshnode.engine.write.shared_transactions import SharedTransactions
 from meshnode.engine.write.shipping import Shipment
+from meshnode.engine.write.stragglers import Stragglers
 from meshnode.ports import Compare, Delete, Peers, Put, Vote, VoteKind
 from meshnode.telemetry.logs import logger
 
@@ -62,12 +64,12 @@ class RoundDriver:
 
     site: Site
     records: Records
+    membership: ClusterMembership
     peers: Peers
     participant: Participant
     settings: ReplicationSettings
     driven: set[RoundId]
     """Has each round while it runs (`Replicas.driven`)."""
-    on_unreachable: Callable[[NodeId], None]
     on_led: Callable[[Round], None] = lambda _: None
     """Told of each round that begins here."""
     usual_quorum: MovingMedian = field(default_factory=MovingMedian)
@@ -75,6 +77,10 @@ class RoundDriver:
 
     def __post_init__(self) -> None:
         self.publishes = SharedTransactions(self.site.catalog)
+        self.stragglers = Stragglers(self.site, self.membership, self.peers, self._usual_vote_ms)
+
+    def _usual_vote_ms(self) -> float:
+        return self.usual_quorum.ms + max(self.settings.grace_ms, STALL_QUORUMS * self.usual_quorum.ms)
 
     async def run(self, round_: Round, at: RecordAt, shipment: Shipment, names: NameChange) -> Finish:
         """Take the round from its votes to its end. The shipment has everything but the round itself."""
@@ -128,6 +134,7 @@ class _Run:
             base=at.record,
             partition=at.partition,
             invited=shipment.nodes | {driver.site.own},
+            stragglers=driver.stragglers.nodes,
         )
 
     async def drive(self) -> Finish:
@@ -147,12 +154,16 @@ class _Run:
         finally:
             for timer in self._timers:
                 timer.cancel()
+            for node in sorted(self._machine.late):
+                driver.stragglers.note_late(node)
             if not self._voting.done():
                 await asyncio.wait({self._voting})
 
     def _take_vote(self, vote: rules.VoteGranted | rules.VoteMissing) -> None:
         if self._first_answer_ms is None:
             self._first_answer_ms = self._driver.site.clock.monotonic_ms()
+        if isinstance(vote, rules.VoteGranted):
+            self._driver.stragglers.note_voted(vote.node)
         self._events.put_nowait(vote)
 
     def _take_own_vote(self, voting: asyncio.Task[Vote]) -> None:
@@ -329,7 +340,7 @@ class _Run:
             except MeshError as error:
                 if attempt == TELL_TRIES:
                     _LOG.info("commit_not_told", peer=node, round=round_.round_id, error=str(error))
-                    self._driver.on_unreachable(node)
+                    self._driver.membership.suspect(node)
                     return
                 await self._driver.site.clock.sleep(REREAD_PAUSE_MS * attempt)
 

@@ -83,6 +83,30 @@ def test_a_quorum_gives_the_others_grace_and_then_excludes_them() -> None:
     assert publish.record.inconsistent == {N3}
 
 
+def test_a_straggler_has_no_grace_but_its_vote_counts() -> None:
+    machine = replace(new_round(), stragglers=frozenset({N3}))
+    (publish,) = feed(machine, VoteGranted(N1), VoteGranted(N2))
+    assert (publish.record.inconsistent, machine.late) == ({N3}, set())
+    machine = replace(new_round(), stragglers=frozenset({N3}))
+    assert feed(machine, VoteGranted(N1), VoteMissing(N2, "no")) == []
+    (publish,) = feed(machine, VoteGranted(N3))
+    assert publish.record.inconsistent == {N2}
+
+
+def test_the_others_keep_their_grace_beside_a_straggler() -> None:
+    machine = replace(new_round(replicas=(N1, N2, N3, N4, N5)), stragglers=frozenset({N5}))
+    assert feed(machine, VoteGranted(N1), VoteGranted(N2), VoteGranted(N3)) == [StartGrace()]
+    (publish,) = feed(machine, VoteGranted(N4))
+    assert publish.record.inconsistent == {N5}
+
+
+@pytest.mark.parametrize(("end", "late"), [(GraceElapsed(), {N3}), (VotingDeadline(), set())])
+def test_only_who_misses_a_grace_is_late(end: Event, late: set[str]) -> None:
+    machine = new_round()
+    feed(machine, VoteGranted(N1), VoteGranted(N2), end)
+    assert machine.late == late
+
+
 def test_a_vote_within_the_grace_is_not_excluded() -> None:
     machine = new_round()
     feed(machine, VoteGranted(N1), VoteGranted(N2))
