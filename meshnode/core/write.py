@@ -144,7 +144,7 @@ Event = (
 
 @struct()
 class StartGrace:
-    """Wait a short, bounded time for the votes still out."""
+    """Wait a short, bounded time for the votes still out: there is a quorum, or the round has been overtaken."""
 
 
 @struct()
@@ -234,8 +234,8 @@ class WriteRound:
     missing: dict[NodeId, str] = field(default_factory=dict)
     late: frozenset[NodeId] = frozenset()
     """Those whom the grace was not enough for."""
-    is_overtaken: bool = False
-    """Whether a participant has applied what was published since on the same base: then this round never can be."""
+    ahead: set[NodeId] = field(default_factory=set)
+    """Participants that have applied what was published since on the same base: then this round never can be."""
     is_grace_started: bool = False
     publishes: int = 0
     pending: Record | None = None
@@ -276,7 +276,8 @@ class WriteRound:
                     self.missing.pop(node, None)
             case VoteMissing(node, reason, generation):
                 self._check_invited(node)
-                self.is_overtaken |= generation > self.round.base_generation
+                if generation > self.round.base_generation:
+                    self.ahead.add(node)
                 if node not in self.granted and not self._is_read_replica(node):
                     self.missing[node] = reason
             case GraceElapsed() | VotingDeadline():
@@ -294,11 +295,16 @@ class WriteRound:
         is_reachable = can_reach_quorum(self.granted & believed, outstanding & believed, self.partition.replicas)
         if not is_reachable and self.own not in outstanding:
             return self._refuse_without_quorum()
-        if self.own not in self.granted or not has_quorum(self.granted & believed, self.partition.replicas):
+        if self.own not in self.granted:
             return []
-        if outstanding <= self.stragglers:
-            self._give_up_outstanding()
-            return self._publish(self.base, self.partition)
+        if has_quorum(self.granted & believed, self.partition.replicas):
+            if outstanding <= self.stragglers:
+                self._give_up_outstanding()
+                return self._publish(self.base, self.partition)
+        elif (
+            not self.ahead & believed
+        ):  # else it is lost, unless that one errs: the others get only the grace to show it
+            return []
         if not self.is_grace_started:
             self.is_grace_started = True
             return [StartGrace()]
@@ -413,7 +419,7 @@ class WriteRound:
         return [TellAbort(_ordered(self.invited)), Finish(outcome, None, reason)]
 
     def _refuse_without_quorum(self) -> list[Effect]:
-        outcome = Outcome.FENCED if self.is_overtaken else Outcome.QUORUM_LOST
+        outcome = Outcome.FENCED if self.ahead else Outcome.QUORUM_LOST
         return self._refuse(outcome, self._vote_summary())
 
     def _unknown(self, reason: str) -> list[Effect]:

@@ -159,6 +159,16 @@ def test_a_round_whose_base_is_a_thing_of_the_past_was_overtaken_and_no_quorum_w
     assert finish.outcome is Outcome.FENCED
 
 
+def test_a_round_that_was_overtaken_waits_only_the_grace_for_a_vote_that_it_lacks() -> None:
+    newer = VoteMissing(N2, "replica is at a newer one already", Generation(a_round().base_generation + 1))
+    lost, erred, learning = new_round(), new_round(), new_round(learners=(N2,))
+    for machine in (lost, erred):
+        assert (feed(machine, newer), feed(machine, VoteGranted(N1))) == ([], [StartGrace()])
+    assert feed(lost, GraceElapsed())[-1].outcome is Outcome.FENCED
+    assert feed(erred, VoteGranted(N3))[0].record.inconsistent == {N2}
+    assert feed(learning, newer, VoteGranted(N1)) == [], "what is not believed in may be at any generation"
+
+
 def test_a_vote_from_a_stranger_is_a_defect() -> None:
     with pytest.raises(InvariantViolated):
         new_round().on(VoteGranted(N5))
