@@ -7,7 +7,7 @@ is not busy. So the best of the window says what the network takes, the median w
 asked, the next ones by name in a ring, so that large clusters are covered by all nodes together. The account is told once
 a minute, and sooner where a peer comes or goes or its round trip changes for good. Who refuses a call for its time
 tells what to think of this node's clock (`own_clock.py`); who does not answer, whether it is cut off (`cut_off.py`).
-A peer that is new, or was away, counts as reached once it has answered a long call too.
+A peer has to answer a long call too: when it is new, now and then, and while it or another is away.
 """
 
 from __future__ import annotations
@@ -46,6 +46,8 @@ SAMPLES_MAX: Final = 24
 FIRST_SAMPLES: Final = 3
 """Measurements of a peer that was not measured before: nodes that have just started are busy, and one slow answer would
 be reported."""
+LONG_EVERY: Final = 12
+"""Measurements of a peer from one long call to the next while all are reached."""
 AGAIN_MS: Final = 500
 """Time between two looks at a peer that was not there a moment ago."""
 UNWELL_MS: Final = 2_000
@@ -85,6 +87,8 @@ class _Measurements:
     missed_ms: int = 0
     """The same on the monotonic clock."""
     reason: str = ""
+    since_long: int = 0
+    """Measurements since the last long call."""
     loses_long: bool = False
     """Whether the last long call was not answered, though a short one just before it was."""
     ahead_ms: int | None = None
@@ -215,14 +219,16 @@ class RoundTrips:
         measured = self._measured.setdefault(peer, _Measurements())
         async with places:
             is_new = not measured.samples
+            measured.since_long += 1
             try:
                 if is_new:
                     await self.ping(peer)  # connects
-                    await self._ping_long(peer, measured)
                 for _ in range(FIRST_SAMPLES if is_new else 1):
                     started_s = self.now_s()
                     await self.ping(peer)
                     measured.samples.append(max(1, round((self.now_s() - started_s) * 1_000_000)))
+                if is_new or measured.since_long >= LONG_EVERY or self._is_anybody_away():
+                    await self._ping_long(peer, measured)
             except MeshError as error:
                 self._note_unreachable(peer, measured, error)
                 return
@@ -231,8 +237,15 @@ class RoundTrips:
         measured.unreachable_since_ms, measured.reason, measured.ahead_ms = 0, "", 0
         self.metrics.set_round_trip(peer, min(measured.samples) / 1_000_000)
 
+    def _is_anybody_away(self) -> bool:
+        """Whether a peer that is online is not reached: then it may be this node's own link that loses long calls."""
+        return any(
+            one.unreachable_since_ms and peer in self.membership.online() for peer, one in self._measured.items()
+        )
+
     async def _ping_long(self, peer: NodeId, measured: _Measurements) -> None:
         """A way that loses full packets carries short calls, and no write."""
+        measured.since_long = 0
         try:
             await self.ping(peer, is_long=True)
         except MeshError:

@@ -19,6 +19,7 @@ from meshnode.engine.ground.own_clock import OwnClock
 from meshnode.engine.ground.round_trips import (
     AT_ONCE,
     FIRST_SAMPLES,
+    LONG_EVERY,
     PEERS_MAX,
     SAMPLES_MAX,
     RoundTrips,
@@ -123,7 +124,7 @@ async def test_a_peer_that_goes_is_told_with_since_when_and_starts_anew_when_it_
     assert 'peer="n2"' not in metrics.render().decode()
 
 
-async def test_a_peer_is_not_reached_while_long_calls_are_lost_and_gets_none_while_all_is_well() -> None:
+async def test_a_peer_is_not_reached_while_long_calls_are_lost_and_gets_few_while_all_is_well() -> None:
     network, membership = Network(), FakeMembership({N1: node_entry(N1), N2: node_entry(N2)})
     trips = trips_of(network, membership, MemoryCatalog(), Metrics(node="n1", version="0.1.0"))
 
@@ -137,7 +138,18 @@ async def test_a_peer_is_not_reached_while_long_calls_are_lost_and_gets_none_whi
     network.ways_ms["n2"] = None
     assert "not there" in await reason()
     network.ways_ms["n2"], network.loses_long, network.long_calls = 1.0, False, 0
-    assert ([await reason() for _ in range(3)], network.long_calls) == ([""] * 3, 1)
+    assert ([await reason() for _ in range(LONG_EVERY)], network.long_calls) == ([""] * LONG_EVERY, 1)
+    network.loses_long = True
+    assert await reason() == LOSES_LONG
+
+
+async def test_while_one_peer_is_away_the_others_get_long_calls_too() -> None:
+    network, membership = Network(), FakeMembership({node: node_entry(node) for node in (N1, N2, N3)})
+    trips = trips_of(network, membership, MemoryCatalog(), Metrics(node="n1", version="0.1.0"))
+    await trips.measure_once()
+    network.ways_ms["n2"], network.loses_long = None, True
+    await trips.measure_once()
+    assert (await trips.measure_once()).trips[1].reason == LOSES_LONG
 
 
 async def test_the_own_clock_is_judged_by_what_peers_said_last() -> None:
