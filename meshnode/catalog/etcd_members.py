@@ -8,6 +8,7 @@ A channel of its own for each member (instead of one that balances over all) bec
 before sending that a connection stands, TLS checks each member's own name, and a member that hangs with its
 connection open (stopped, cut off) can be left aside. A member that is not connected is dialled anew when this client's
 certificate was renewed: a channel shows the one that it was made with. One with a host name is every few seconds (`auth/host_names.py`).
+So is one whose connection stands and has long brought no answer: it may be the connection that hangs, as in a proxy.
 
 Rule: a request is sent only over a connection that stands. One that changes something is never sent a second
 time unless the first one provably had no effect.
@@ -46,6 +47,8 @@ RENEWAL_S: Final = 1.0
 """Time between two looks for a renewed certificate while a member does not answer."""
 LOOKUP_S: Final = 3.0
 """Age at which a channel that has failed is replaced, for its name to be looked up. By then its attempts had their longest time."""
+MUTE_S: Final = 4.0
+"""How long every call on a connection may run out of time before it is given up. gRPC's keep-alive would take a minute."""
 ATTEMPT_SHARE_MIN: Final = 0.5
 """A change is not sent with less than this part of its time left: it would only end in doubt."""
 SHORT_ATTEMPTS: Final = 2
@@ -99,6 +102,15 @@ class Member:
     """How long its last attempt took, answered or not."""
     ended_s: float = 0.0
     unary: dict[str, Any] = field(default_factory=dict)
+    unanswered_s: float | None = None
+    """When the first call ran out of time that no answer has followed."""
+    is_mute: bool = False
+
+    def note_end(self, now_s: float, *, is_answered: bool) -> None:
+        """A call has ended; one that is not answered has run out of time."""
+        if is_answered or self.unanswered_s is None:
+            self.unanswered_s = None if is_answered else now_s
+        self.is_mute = self.unanswered_s is not None and now_s - self.unanswered_s >= MUTE_S
 
     def rank(self, now_s: float) -> tuple[float, float]:
         """The least is asked."""
@@ -110,8 +122,8 @@ class Member:
         return now_s - self.dialled_s >= LOOKUP_S and has_host_name(self.endpoint) and has_failed(self.channel)
 
     def is_connected(self) -> bool:
-        """Whether a connection stands; starts making one where it does not."""
-        return self.channel.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY
+        """Whether a connection stands that is not mute; starts making one where none does."""
+        return self.channel.get_state(try_to_connect=True) is grpc.ChannelConnectivity.READY and not self.is_mute
 
 
 class EtcdMembers:
@@ -205,16 +217,17 @@ class EtcdMembers:
         await asyncio.gather(*(member.channel.close(None) for member in self._members))
 
     async def _dial_anew(self, away: Sequence[Member]) -> None:
-        """Dial those anew that do not answer, where this client has another certificate now, or their names may lead elsewhere."""
+        """Dial those anew that do not answer, where they are mute, this client has another certificate now, or their names may lead elsewhere."""
         if _now_s() - self._looked_s < RENEWAL_S:
             return
         self._looked_s = _now_s()
         credentials = self._settings.credentials
         credentials.renew()
         for member in away:
-            if member.certificate != credentials.version or member.needs_lookup(self._looked_s):
+            if member.is_mute or member.certificate != credentials.version or member.needs_lookup(self._looked_s):
                 old, member.channel = member.channel, _channel(member.endpoint, self._settings)
                 member.certificate, member.dialled_s = credentials.version, self._looked_s
+                member.unanswered_s, member.is_mute = None, False
                 member.unary.clear()
                 await old.close(None)
 
@@ -285,6 +298,7 @@ class EtcdMembers:
             result: Answer = await call(request, timeout=timeout_s, metadata=metadata)
         except grpc.aio.AioRpcError as error:
             let_go_of_call(error)
+            member.note_end(_now_s(), is_answered=error.code() is not grpc.StatusCode.DEADLINE_EXCEEDED)
             if method.is_optional and error.code() is grpc.StatusCode.UNIMPLEMENTED:
                 return method.answer()
             raise
@@ -295,6 +309,7 @@ class EtcdMembers:
             # The channel was closed under the call: by `close`, or because the member is dialled anew.
             nothing = grpc.aio.Metadata()
             raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, nothing, nothing, "the channel was closed") from error
+        member.note_end(_now_s(), is_answered=True)
         return result
 
     async def _authenticate(self, deadline_s: float) -> None:

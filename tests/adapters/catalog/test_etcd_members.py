@@ -6,11 +6,12 @@ import asyncio
 import math
 import time
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import asdict
 from datetime import timedelta
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 
 import grpc
 import pytest
@@ -19,7 +20,7 @@ from meshnode.auth.tls import server_credentials
 from meshnode.base.errors import CatalogUnavailable, Forbidden, OutcomeUnknown
 from meshnode.catalog import etcd_members, etcd_watch
 from meshnode.catalog.etcd import EtcdCatalog
-from meshnode.catalog.etcd_members import FADING_S, QUICK_S
+from meshnode.catalog.etcd_members import FADING_S, QUICK_S, Member
 from meshnode.catalog.etcd_v3 import meshnode_etcd_pb2 as pb
 from meshnode.catalog.etcd_watch import BATCH_REVISIONS, FLOOD_EVENTS
 from meshnode.config import CatalogSettings
@@ -34,6 +35,7 @@ from tests.adapters.catalog.fake_etcd import (
     fail,
     stay_silent,
 )
+from tests.adapters.peer.frozen_link import frozen_link
 from tests.unit.auth.authority import Authority, Files
 
 TXN = "/etcdserverpb.KV/Txn"
@@ -119,6 +121,27 @@ async def test_a_write_with_little_time_left_is_not_sent() -> None:
     async with FakeEtcd({TXN: [NO_LEADER]}) as member, connected(member, deadline_ms=400) as catalog:
         with pytest.raises(CatalogUnavailable):
             await catalog.transact([], WRITE)
+
+
+async def test_a_connection_that_stands_and_brings_no_answer_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(etcd_members, "MUTE_S", 0.3)
+    async with FakeEtcd({TXN: [READ] * 100}) as member, frozen_link(int(member.endpoint.rpartition(":")[2])) as link:
+        async with connected(SimpleNamespace(endpoint=f"127.0.0.1:{link.port}"), deadline_ms=600) as catalog:
+            await both_connected(catalog)
+            link.forget(is_ever_closed=False)
+            with pytest.raises(OutcomeUnknown):
+                await catalog.transact([], WRITE)
+            while True:
+                with suppress(CatalogUnavailable):
+                    assert await catalog.get(["a"]) == [None]
+                    break
+
+
+def test_any_answer_keeps_a_connection_from_counting_as_mute() -> None:
+    member = Member("somewhere", None, 0)
+    for at_s, is_answered, is_mute in ((0, False, False), (3, True, False), (5, False, False), (9, False, True)):
+        member.note_end(at_s, is_answered=is_answered)
+        assert member.is_mute == is_mute
 
 
 async def dial_anew(catalog: EtcdCatalog) -> None:

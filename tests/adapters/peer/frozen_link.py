@@ -28,11 +28,11 @@ class FrozenLink:
         self.is_full = asyncio.Event()
         self.carried: Counter[asyncio.StreamReader] = Counter()
         self._sources: set[asyncio.StreamReader] = set()
-        self._forgotten: set[asyncio.StreamReader] = set()
+        self._forgotten: dict[asyncio.StreamReader, bool] = {}
 
-    def forget(self) -> None:
-        """Lose what is said on the connections that are there, and close each when more than a ping comes."""
-        self._forgotten |= self._sources
+    def forget(self, *, is_ever_closed: bool = True) -> None:
+        """Lose what is said on the connections that are there; each `is_ever_closed` when more than a ping comes."""
+        self._forgotten = dict.fromkeys(self._sources, is_ever_closed)
 
     def freeze(self) -> None:
         """Let nothing through any more, in either direction."""
@@ -59,7 +59,7 @@ class FrozenLink:
         with suppress(ConnectionError):
             while data := await source.read(1 << 16):
                 if source in self._forgotten:
-                    if len(data) > _PING_BYTES_MAX:
+                    if self._forgotten[source] and len(data) > _PING_BYTES_MAX:
                         break
                     continue
                 self.carried[source] += len(data)
