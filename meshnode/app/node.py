@@ -209,4 +209,5 @@ class RunningNode:
             supervisor=engine.supervisor,
             settings=parts.config.replication,
             metrics=parts.metrics,
+            on_isolation=engine.activity.note_isolation,
         )

@@ -6,7 +6,7 @@ import json
 
 from tests.e2e import clock_steps
 from tests.e2e.cluster import git, running_cluster
-from tests.e2e.raw import send
+from tests.e2e.raw import RECEIVE, send
 from tests.e2e.waiting import wait_until
 
 YEAR_S = 365 * 86_400
@@ -34,6 +34,10 @@ def test_a_node_whose_clock_jumps_stands_aside_until_it_is_set(tmp_path, work):
             assert [cluster.is_ready(node) for node in cluster.numbers] == [True, False, True]
         wait_until(lambda: reason in str(cluster.json("cluster", "status")["warnings"]), what="the others tell of it")
         git("push", "--quiet", cluster.url(1, "team/app"), "HEAD:refs/heads/meanwhile", cwd=work)
+        refused = git("push", cluster.url(2, "team/app"), "HEAD:refs/heads/never", cwd=work, check=False)
+        assert f"takes no writes, ask another one: {reason}" in refused.stderr
+        begun = send(cluster.http_port(2), "POST", "/team/app.git/git-receive-pack", body=b"0000", headers=RECEIVE)
+        assert (begun.status, reason in begun.body.decode()) == (503, True)
 
         cluster.meshnode("cluster", "settings", "set", f"backup.target={target}")
         wait_until(lambda: '"backup_ended"' in cluster.log(1) + cluster.log(3), what="another node makes a backup")

@@ -45,6 +45,8 @@ class NodeActivity:
         self._full_ms: int | None = None
         self.stall = ""
         """Why the disk takes no writes just now (`engine/replica/disk_watch.py`); "" where it does."""
+        self.isolation = ""
+        """Why most peers cannot be called from here just now (`engine/ground/round_trips.py`); "" where they can."""
         self.catalog_room = CatalogRoom()
         """What the catalog said when it was last asked (`app/health.py`)."""
         self.copies_set_aside = 0
@@ -125,6 +127,10 @@ class NodeActivity:
         elif self._resting_since_ms is None:
             # A node that starts out of service never began anything that it would have to finish.
             self._resting_since_ms = self._clock.monotonic_ms() - (0 if self._is_started else _LONG_MS)
+
+    def note_isolation(self, reason: str) -> None:
+        """See `isolation`."""
+        self.isolation = reason
 
     def note_full(self) -> None:
         """The disk had no room for a write, or has hardly any."""

@@ -110,6 +110,8 @@ class RoundTrips:
     supervisor: Supervisor
     settings: ReplicationSettings
     metrics: RoundTripMetrics
+    on_isolation: Callable[[str], None] = lambda _: None
+    """Told after each measurement why this node should get no traffic, or ""."""
     now_s: Callable[[], float] = time.perf_counter
     _measured: dict[NodeId, _Measurements] = field(default_factory=dict)
     _told: RoundTripReport | None = None
@@ -150,6 +152,7 @@ class RoundTrips:
         self.own_clock.note_heard(ahead_ms, setting_ms=setting_ms)
         report = self.report()
         await self.cut_off.note(report)
+        self.on_isolation("; ".join(self.check()[0]))
         return report
 
     def check(self) -> tuple[tuple[str, ...], tuple[str, ...]]:

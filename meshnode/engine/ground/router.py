@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import field
 from typing import Final
 
-from meshnode.base.errors import CatalogUnavailable, MeshError, ReadOnly, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import CatalogUnavailable, Draining, MeshError, ReadOnly, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import NodeId, RepositoryId, RepositoryName
 from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
@@ -169,7 +169,7 @@ class CandidateRouter:
         Where this node came first a moment ago and nobody has refused since, the catalog is not asked: the write reads the record itself.
 
         Raises:
-            ReadOnly: none is online.
+            ReadOnly: none is online. Draining: as `check_may_write`.
         """
         now_ms, own = self.site.clock.monotonic_ms(), self.site.own
         read_ms, record = self._found.peek(name) or (0, None)
@@ -183,6 +183,16 @@ class CandidateRouter:
         if candidates[0] == own:
             self._found.put(name, (now_ms, found.record))
         return candidates
+
+    def check_may_write(self) -> None:
+        """Raises Draining where this node's peers do not take its calls: the write would end in doubt, seconds later.
+
+        Not where it is the only replica of something.
+        """
+        if reason := self.activity.isolation:
+            alone = (self.site.own,)
+            if not any(placed.replicas == alone for placed in self.membership.partitions().values()):
+                raise Draining(f"this node takes no writes, ask another one: {reason}", node=self.site.own)
 
     def own_first(self, leaders: list[NodeId]) -> list[NodeId]:
         """The same with this node first, unless its disk is full or stalled, or it lags."""
@@ -206,6 +216,7 @@ class CandidateRouter:
         The name ranks them, which is there before the repository is: who leads the push that creates it leads those after.
         `is_lone` as of `Records.find_to_write`.
         """
+        self.check_may_write()
         try:
             found = await self.records.find_to_write(name, is_lone=is_lone)
         except RepositoryNotFound:

@@ -100,6 +100,8 @@ class GitTransport:
         return await self._advertise(request, service)
 
     async def _advertise(self, request: TransportRequest, service: GitService) -> TransportReply:
+        if service is GitService.RECEIVE_PACK and not request.is_forwarded:
+            self.router.check_may_write()
         if service is GitService.RECEIVE_PACK and request.may_create and not await self._exists(request):
             self.membership.settings().check_new_name(
                 request.name

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from meshnode.base.errors import CatalogUnavailable, Corrupt, Fact, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import CatalogUnavailable, Corrupt, Draining, Fact, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import NodeId, PartitionId, RepositoryId, RepositoryName
 from meshnode.core.partition import Partition
 from meshnode.core.record import Record
@@ -245,3 +245,13 @@ def test_memory_of_refusals_is_bounded_and_the_oldest_go() -> None:
     assert not refusals.is_backed_off(names[0], N4)
     assert refusals.is_backed_off(names[1], N4)
     assert refusals.is_backed_off(names[-1], N4)
+
+
+async def test_a_node_that_its_peers_do_not_answer_refuses_writes_unless_it_needs_nobody() -> None:
+    scene = Scene()
+    scene.activity.note_isolation("it is cut off from n2, n3")
+    with pytest.raises(Draining, match="cut off from n2, n3"):
+        await scene.router.write_candidates(NAME)
+    assert await scene.first() == {N1}, "reads go on"
+    scene.village.placed = replace(scene.village.placed, replicas=(N1,))
+    assert await scene.router.write_candidates(NAME) == [N1]
