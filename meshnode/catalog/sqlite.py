@@ -30,6 +30,9 @@ from meshnode.ports import CatalogRoom, Compare, Delete, Entry, Put, WatchEvent
 POLL_MS: Final = 50
 """How often it is looked for all watches together: one read of 10 microseconds where nothing changed, and a hint soon enough
 for a person."""
+FULL: Final = (
+    "the disk of the catalog's file is full, so nothing is written and nodes may count as offline: make room there"
+)
 
 
 class SqliteCatalog:
@@ -130,8 +133,9 @@ class SqliteCatalog:
         await self._writer.ask(lambda file: file.close_lease(lease))
 
     async def room(self) -> CatalogRoom:
-        """Nothing: the room is that of the disk."""
-        return CatalogRoom()
+        """By this process's last write."""
+        is_full = await self._writer.ask(lambda file: file.is_full)
+        return CatalogRoom(is_full, (FULL,) if is_full else ())
 
     async def close(self) -> None:
         """End watches, take back what waits, and close the file."""

@@ -32,7 +32,7 @@ from meshnode.base.structs import struct
 from meshnode.catalog.checks import KEYS_MAX
 from meshnode.catalog.sqlite_batch import Batch, Transaction, keys_to_know
 from meshnode.catalog.sqlite_checkpoints import Checkpoints
-from meshnode.catalog.sqlite_schema import facts, open_connection
+from meshnode.catalog.sqlite_schema import NO_SPACE, facts, open_connection
 from meshnode.ports import Delete, Entry, Put
 
 T = TypeVar("T")
@@ -105,6 +105,8 @@ class CatalogFile:
         self._connection = connection
         self._now_ms = now_ms
         self._lock_deadline_s = 0.0
+        self.is_full = False
+        """Whether the last write found no room."""
         self._checkpoints = Checkpoints(path, connection)
         status = path.stat()
         self._inode = (status.st_dev, status.st_ino)
@@ -262,7 +264,7 @@ class CatalogFile:
     @contextlib.contextmanager
     def _writing(self) -> Iterator[None]:
         """A write transaction that begins by removing what leases that are over leave behind."""
-        with facts(self._path), self._checkpoints.kept_away(self._lock_deadline_s):
+        with self._minding_room(), facts(self._path), self._checkpoints.kept_away(self._lock_deadline_s):
             self._check_place()
             self._retrying(lambda: self._connection.execute("BEGIN IMMEDIATE"))
             try:
@@ -274,6 +276,16 @@ class CatalogFile:
                 if self._connection.in_transaction:
                     self._connection.execute("ROLLBACK")
         self._checkpoints.note_write()
+
+    @contextlib.contextmanager
+    def _minding_room(self) -> Iterator[None]:
+        changes = self._connection.total_changes
+        try:
+            yield
+        except CatalogUnavailable as error:
+            self.is_full |= error.message == NO_SPACE
+            raise
+        self.is_full &= self._connection.total_changes == changes  # what changes nothing needs no room
 
     def _retrying(self, work: Callable[[], T]) -> T:
         """Do what needs a lock, waiting for it in short, even steps.

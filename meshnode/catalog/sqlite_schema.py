@@ -26,6 +26,7 @@ APPLICATION_ID: Final = 0x4D4E6F64
 FORMAT: Final = 1
 """Version of the tables; what lies in them has levels of its own (`core/formats.py`). It is opened before those can be
 read, so a newer one locks older nodes out at once: not before a level that all nodes know says so."""
+NO_SPACE: Final = "no space left for the catalog"
 
 _TABLES: Final = (
     "CREATE TABLE state(id INTEGER PRIMARY KEY CHECK (id = 1), revision INTEGER NOT NULL, trimmed INTEGER NOT NULL)",
@@ -90,7 +91,7 @@ def facts(path: Path, *, is_committing: bool = False) -> Iterator[None]:
             case sqlite3.SQLITE_BUSY | sqlite3.SQLITE_LOCKED:
                 raise CatalogUnavailable("the catalog's file is locked by another process", **facts) from error
             case sqlite3.SQLITE_FULL:
-                raise CatalogUnavailable("no space left for the catalog", **facts) from error
+                raise CatalogUnavailable(NO_SPACE, **facts) from error
             case sqlite3.SQLITE_CORRUPT | sqlite3.SQLITE_NOTADB:
                 raise Corrupt("the catalog's file is damaged", **facts) from error
             case sqlite3.SQLITE_READONLY | sqlite3.SQLITE_PERM | sqlite3.SQLITE_CANTOPEN:

@@ -83,8 +83,8 @@ class CatalogContent:
 CATALOG_FULL: Final = Check(
     "catalog room",
     Status.FAIL,
-    "etcd is full: no repository can be written",
-    "compact and defragment it, and disarm its alarm: OPERATIONS.md (*The catalog's room*)",
+    "the catalog is full: no repository can be written",
+    "compact and defragment etcd and disarm its alarm, or make room beside the catalog's file: OPERATIONS.md (*The catalog's room*)",
 )
 
 

@@ -35,7 +35,7 @@ def check_cluster(target: Target, stopped: Collection[str], *, catch_up_s: float
     """Ask any node how the cluster is; `stopped` are nodes of this machine that somebody has stopped."""
     try:
         status = _read_status(target)
-        yield from _check_nodes(status.nodes, stopped)
+        yield from _check_nodes(status.nodes, stopped, is_catalog_full=status.catalog_full)
         repositories = _check_repositories(_wait_for_copies(target, catch_up_s, is_few=status.repositories < FEW))
         if status.catalog_full:
             yield CATALOG_FULL
@@ -47,7 +47,9 @@ def check_cluster(target: Target, stopped: Collection[str], *, catch_up_s: float
         yield Check("cluster", Status.FAIL, str(error), "look at the nodes that do not answer first")
 
 
-def _check_nodes(nodes: Sequence[cluster_pb2.Node], stopped: Collection[str]) -> Iterator[Check]:
+def _check_nodes(
+    nodes: Sequence[cluster_pb2.Node], stopped: Collection[str], *, is_catalog_full: bool
+) -> Iterator[Check]:
     for node in nodes:
         name = f"{node.id} online"
         if node.online and (node.problems or node.warnings):
@@ -57,6 +59,8 @@ def _check_nodes(nodes: Sequence[cluster_pb2.Node], stopped: Collection[str]) ->
             yield Check(name, Status.OK, "its lease is alive")
         elif node.state in _OUT_OF_SERVICE:
             yield Check(name, Status.WARN, "offline, and to be out of service", "start it, or remove it for good")
+        elif is_catalog_full:
+            yield Check(name, Status.WARN, "no lease, which a full catalog may not give", "make room there first")
         else:
             status = Status.WARN if node.id in stopped else Status.FAIL
             yield Check(name, status, "offline", f"start it, or `meshnode node remove {node.id}`")

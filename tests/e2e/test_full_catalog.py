@@ -1,11 +1,12 @@
-"""Floods fill etcd: with the manual's settings it has room, and where it is full everything says so until it is mended."""
+"""Floods fill etcd: with the manual's settings it has room. Where a catalog is full, everything says so until it is mended."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import re
-from contextlib import closing
+import subprocess
+from contextlib import closing, suppress
 
 import pytest
 
@@ -87,3 +88,39 @@ def test_an_etcd_that_a_flood_has_filled_is_told_of_until_the_steps_of_the_manua
         git("push", "--quiet", cluster.url(1, SLUGS[0]), "main:refs/heads/mended", cwd=tmp_path / "clones/0")
         wait_until_told(is_full=False)
         assert "catalog room" not in doctor()[1] | doctor(*one_node)[1]
+
+
+@pytest.fixture
+def disk(tmp_path):
+    place = tmp_path / "disk"
+    place.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m,mode=700", "meshnode-test", str(place)], check=True)
+    yield place
+    subprocess.run(["umount", "--lazy", str(place)], check=True)
+
+
+def test_a_cluster_on_one_disk_that_something_else_fills_is_read_from_and_says_what_is_wrong(disk, work, tmp_path):
+    def is_told() -> bool:
+        with suppress(OSError), (disk / "ballast").open("ab", buffering=0) as ballast:  # again: nodes tidy up
+            while True:
+                ballast.write(bytes(4096))
+        status = cluster.json("cluster", "status")
+        return status["catalog_full"] and not any(node["online"] for node in status["nodes"])
+
+    def push(branch: str) -> subprocess.CompletedProcess[str]:
+        return git("push", cluster.url(1, "team/app"), f"HEAD:refs/heads/{branch}", cwd=work, check=False)
+
+    with running_cluster(disk / "mesh") as cluster:
+        assert push("main").returncode == 0
+        cluster.wait_consistent("team/app")
+        wait_until(is_told, what="no lease can be renewed")
+        for node in cluster.numbers:
+            git("clone", "--quiet", "--bare", cluster.url(node, "team/app"), str(tmp_path / f"clone-{node}"))
+        wait_until(lambda: "catalog's file is full" in push("refused").stderr, what="a push is told why")
+        warnings = str(cluster.json("cluster", "status")["warnings"])
+        assert ("catalog's file is full" in warnings, "node remove" in warnings) == (True, False)
+        assert "node remove" not in cluster.meshnode("doctor", "--json", check=False).stdout
+
+        (disk / "ballast").unlink()
+        wait_until(lambda: push("later").returncode == 0, what="a push is taken")
+        wait_until(lambda: not cluster.json("cluster", "status")["catalog_full"], what="it has room")

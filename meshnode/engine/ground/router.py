@@ -91,10 +91,15 @@ class CandidateRouter:
         record = await self.records.find(name)
         partition = self.membership.partition(record.partition)
         nodes = dict.fromkeys([*consistent_nodes(record, partition), *partition.read_replicas])
-        candidates = self._shuffled(record.key, self.membership.ordered(list(nodes)))
+        candidates = self._shuffled(record.key, self.membership.ordered(list(nodes)) or self._without_leases(nodes))
         if not candidates:
             raise ReplicaBehind("no consistent replica is online; try again", generation=record.generation)
         return self._unfilled_last(name, candidates)
+
+    def _without_leases(self, nodes: Iterable[NodeId]) -> list[NodeId]:
+        """Those that may be there though none has a lease, which is a write: this node, and all while the catalog is full."""
+        is_full, membership = self.activity.is_catalog_full(), self.membership
+        return [node for node in nodes if (is_full or node == self.site.own) and membership.is_available(node)]
 
     def likely_leader(self, name: RepositoryName) -> NodeId | None:
         """Who has led a write of the repository just now, else who usually does; None where nobody has looked it up here."""
@@ -169,7 +174,7 @@ class CandidateRouter:
         Where this node came first a moment ago and nobody has refused since, the catalog is not asked: the write reads the record itself.
 
         Raises:
-            ReadOnly: none is online. Draining: as `check_may_write`.
+            ReadOnly: none is online. Draining, ReadOnly: as `check_may_write`.
         """
         now_ms, own = self.site.clock.monotonic_ms(), self.site.own
         read_ms, record = self._found.peek(name) or (0, None)
@@ -185,10 +190,14 @@ class CandidateRouter:
         return candidates
 
     def check_may_write(self) -> None:
-        """Raises Draining where this node's peers do not take its calls: the write would end in doubt, seconds later.
+        """Check for what keeps every write from being led, before one has come: git shows why only then.
 
-        Not where it is the only replica of something.
+        Raises:
+            Draining: peers do not take this node's calls, and it is the only replica of nothing. The write would end in doubt.
+            ReadOnly: the catalog is too full for leases.
         """
+        if self.activity.catalog_room.is_full and not self.membership.online():
+            raise ReadOnly("; ".join(self.activity.catalog_room.warnings))
         if reason := self.activity.isolation:
             alone = (self.site.own,)
             if not any(placed.replicas == alone for placed in self.membership.partitions().values()):

@@ -148,6 +148,8 @@ class ClusterServicer:
             f"{node} is offline, and {count} partitions count on it: start it, or `meshnode node remove {node}`"
             for node, count in self._health.missed_nodes().items()
         ]
+        if self._activity.is_catalog_full() and not online:  # nobody can renew a lease
+            missed = list(self._activity.warnings())
         return [*missed, *avoided] + [
             f"{node}: {line}"
             for node, account in sorted(self._health.accounts().items())

@@ -16,7 +16,7 @@ from meshnode.engine.ground.activity import NodeActivity
 from meshnode.engine.ground.read_refusals import BACK_OFF_MS, ENTRIES_MAX, LAG_MAX, ReadRefusals
 from meshnode.engine.ground.records import Found
 from meshnode.engine.ground.router import LEADING_MS, CandidateRouter
-from meshnode.ports import Consistency, ConsistencyLevel, Trouble
+from meshnode.ports import CatalogRoom, Consistency, ConsistencyLevel, Trouble
 from tests.unit.auth.parties import StillClock
 from tests.unit.engine.sites import a_site
 from tests.unit.wire.samples import N1, N2, N3, NAME, some_partition, some_record
@@ -58,6 +58,7 @@ class Village:
     placed: Partition = field(default_factory=lambda: replace(some_partition(), read_replicas=(N4, N5)))
     is_heard_of: bool = True
     resting: set[NodeId] = field(default_factory=set)
+    offline: set[NodeId] = field(default_factory=set)
     suspects: set[NodeId] = field(default_factory=set)
     spared: set[NodeId] = field(default_factory=set)
     """By order of an administrator."""
@@ -76,7 +77,10 @@ class Village:
         return dict.fromkeys((N1, N2, N3, N4, N5))
 
     def ordered(self, nodes: list[NodeId]) -> list[NodeId]:
-        return sorted((node for node in nodes if node not in self.resting), key=self.is_suspect)
+        return sorted((node for node in nodes if node not in self.resting | self.offline), key=self.is_suspect)
+
+    def is_available(self, node: NodeId) -> bool:
+        return node not in self.resting
 
     def is_full(self, _node: NodeId) -> bool:
         return False
@@ -255,3 +259,13 @@ async def test_a_node_that_its_peers_do_not_answer_refuses_writes_unless_it_need
     assert await scene.first() == {N1}, "reads go on"
     scene.village.placed = replace(scene.village.placed, replicas=(N1,))
     assert await scene.router.write_candidates(NAME) == [N1]
+
+
+async def test_where_nobody_has_a_lease_this_node_reads_and_the_others_if_the_catalog_is_full() -> None:
+    village = Village(offline={N1, N2, N3, N4, N5}, resting={N2, N4, N5})
+    assert await Scene(village=village).router.read_candidates(NAME, Consistency()) == [N1]
+    scene = Scene(own=N2, village=village)
+    with pytest.raises(ReplicaBehind):
+        await scene.first()
+    scene.activity.catalog_room = CatalogRoom(is_full=True)
+    assert await scene.first() == {N1, N3}
