@@ -46,7 +46,7 @@ class NodeActivity:
         self.stall = ""
         """Why the disk takes no writes just now (`engine/replica/disk_watch.py`); "" where it does."""
         self.isolation = ""
-        """Why most peers cannot be called from here just now (`engine/ground/round_trips.py`); "" where they can."""
+        """Why no peer can be called from here just now, though others do better (`engine/ground/round_trips.py`); else ""."""
         self.catalog_room = CatalogRoom()
         """What the catalog said when it was last asked (`app/health.py`)."""
         self.copies_set_aside = 0

@@ -111,7 +111,7 @@ class RoundTrips:
     settings: ReplicationSettings
     metrics: RoundTripMetrics
     on_isolation: Callable[[str], None] = lambda _: None
-    """Told after each measurement why this node should get no traffic, or ""."""
+    """Told after each measurement why this node should get no traffic where it reaches nobody, else ""."""
     now_s: Callable[[], float] = time.perf_counter
     _measured: dict[NodeId, _Measurements] = field(default_factory=dict)
     _told: RoundTripReport | None = None
@@ -152,7 +152,8 @@ class RoundTrips:
         self.own_clock.note_heard(ahead_ms, setting_ms=setting_ms)
         report = self.report()
         await self.cut_off.note(report)
-        self.on_isolation("; ".join(self.check()[0]))
+        is_alone = all(trip.unreachable_since_ms for trip in report.trips)  # else a quorum of some replicas may be here
+        self.on_isolation("; ".join(self.check()[0]) if is_alone else "")
         return report
 
     def check(self) -> tuple[tuple[str, ...], tuple[str, ...]]:

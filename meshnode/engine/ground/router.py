@@ -193,7 +193,7 @@ class CandidateRouter:
         """Check for what keeps every write from being led, before one has come: git shows why only then.
 
         Raises:
-            Draining: peers do not take this node's calls, and it is the only replica of nothing. The write would end in doubt.
+            Draining: no peer takes this node's calls, and it is the only replica of nothing. The write would end in doubt.
             ReadOnly: the catalog is too full for leases.
         """
         if self.activity.catalog_room.is_full and not self.membership.online():

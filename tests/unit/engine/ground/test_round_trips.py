@@ -152,6 +152,21 @@ async def test_while_one_peer_is_away_the_others_get_long_calls_too() -> None:
     assert (await trips.measure_once()).trips[1].reason == LOSES_LONG
 
 
+@pytest.mark.parametrize(("silent", "is_isolated"), [(("n2", "n3", "n4", "n5"), True), (("n3", "n4", "n5"), False)])
+async def test_a_node_on_the_smaller_side_of_a_split_is_not_isolated(silent, is_isolated: bool) -> None:
+    """Repositories with most of their replicas on that side can be written only there."""
+    membership = FakeMembership({node: node_entry(node) for node in (N1, N2, N3, N4, NodeId("n5"))})
+    catalog, told = MemoryCatalog(), []
+    trips = trips_of(Network(**dict.fromkeys(silent)), membership, catalog, Metrics(node="n1", version="0.1.0"))
+    trips.on_isolation = told.append
+    better = replace(await trips.measure_once(), node=N3, trips=())
+    await catalog.transact([], [Put(round_trips_key(N3), encode_report(better))])
+    for _ in range(2):
+        await trips.measure_once()
+    assert trips.check()[0]
+    assert ("cut off" in told[-1]) == is_isolated
+
+
 async def test_the_own_clock_is_judged_by_what_peers_said_last() -> None:
     membership = FakeMembership({node: node_entry(node) for node in (N1, N2, N3)})
     trips = trips_of(Network(), membership, MemoryCatalog(), Metrics(node="n1", version="0.1.0"))
