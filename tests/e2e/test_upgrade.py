@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import threading
 from collections.abc import Iterator
 from contextlib import closing
@@ -14,6 +15,7 @@ from meshnode.core.formats import LEVEL_NEWEST
 from tests.e2e.api.caller import Api
 from tests.e2e.api.workbench import create_commit, put
 from tests.e2e.cluster import Cluster, find_base_port, git, list_refs
+from tests.e2e.raw import send
 from tests.e2e.waiting import wait_until
 from tests.released import shown_references, unpack_data, unpack_program
 
@@ -88,9 +90,14 @@ def test_a_released_cluster_is_upgraded_node_by_node_under_pushes(released: Clus
         told = newer.json("cluster", "status")
         return told["format_version"], told["next_format_version"], told["next_format_waits_for"]
 
+    def reached_by(node: int) -> set[str]:
+        metrics = send(newer.http_port(node), "GET", "/metrics").body.decode()
+        return set(re.findall(r'^meshnode_peer_unreachable\{.*peer="(\w+)".*\} 0', metrics, re.MULTILINE))
+
     with closing(Pushing(newer, tmp_path / "live")) as pushing:
         pushing.wait_for(3)
         change(1, newer)
+        wait_until(lambda: reached_by(1) == {"n2", "n3"}, what="released nodes answer long health calls")
         change(2, newer)
         change(1, released)  # and back, as long as one node runs the released program
         change(1, newer)
