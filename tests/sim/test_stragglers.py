@@ -179,3 +179,41 @@ def test_one_that_is_offline_is_no_news_and_is_taken_back_after_its_start(ways: 
         assert await ways.mend(cluster) <= 2 * PAUSE_MS
 
     play(story)
+
+
+async def flood(ways: Ways, cluster: MemoryCluster, time_ms: int) -> float:
+    """Write one after the other; the part of the time that writes waited for nobody."""
+    ends_ms, waited_ms = cluster.clock.monotonic_ms() + time_ms, 0
+    while cluster.clock.monotonic_ms() < ends_ms:
+        waited_ms += (await ways.write(cluster))[0]
+        await cluster.clock.sleep(50)
+    return 1 - waited_ms / time_ms
+
+
+def test_a_slow_disk_makes_a_straggler_though_health_calls_are_quick(ways: Ways) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        ways.vote_ms[N3] = HANGS_MS
+        await flood(ways, cluster, DOUBT_MS - PAUSE_MS)
+        assert not stragglers(cluster)
+        await flood(ways, cluster, 15_000)
+        assert await flood(ways, cluster, 30_000) > 0.9, "its trials are short and rare"
+        assert await ways.mend(cluster) <= ANSWERS_MAX * PAUSE_MS
+        await cluster.wait_until_consistent(NAME)
+        assert await ways.write(cluster) == (0, set())
+
+    play(story)
+
+
+@pytest.mark.parametrize(("late", "in_time", "straggles"), [(1, 2, False), (3, 1, True)])
+def test_most_rounds_have_to_miss_it(ways: Ways, late: int, in_time: int, straggles: bool) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        seen = set()
+        for _ in range(20):
+            for ways.vote_ms[N3] in [HANGS_MS] * late + [0] * in_time:
+                await ways.write(cluster)
+                seen |= stragglers(cluster)
+        assert bool(seen) == straggles
+
+    play(story)

@@ -154,16 +154,13 @@ class _Run:
         finally:
             for timer in self._timers:
                 timer.cancel()
-            for node in sorted(self._machine.late):
-                driver.stragglers.note_late(node)
+            driver.stragglers.note_round(self._machine)
             if not self._voting.done():
                 await asyncio.wait({self._voting})
 
     def _take_vote(self, vote: rules.VoteGranted | rules.VoteMissing) -> None:
         if self._first_answer_ms is None:
             self._first_answer_ms = self._driver.site.clock.monotonic_ms()
-        if isinstance(vote, rules.VoteGranted):
-            self._driver.stragglers.note_voted(vote.node)
         self._events.put_nowait(vote)
 
     def _take_own_vote(self, voting: asyncio.Task[Vote]) -> None:
