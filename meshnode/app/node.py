@@ -210,4 +210,5 @@ class RunningNode:
             settings=parts.config.replication,
             metrics=parts.metrics,
             on_isolation=engine.activity.note_isolation,
+            on_unreached=engine.lease.note_unreached,
         )

@@ -68,6 +68,8 @@ class OnlineNode:
     """Whether its disk hangs or fails, so that others had better not wait for it. Advice as well."""
     waits_ms: int | None = field(default=None, compare=False)
     """The way to the catalog and a small write to its disk; None: it does not tell. Advice on who leads, and no change of the cluster."""
+    unreached: frozenset[NodeId] = field(default=frozenset(), compare=False)
+    """Peers that keep their leases and do not answer this node. Advice of the same kind."""
 
     def is_looking_in(self, partition: PartitionId) -> bool:
         """Whether what records say of its replicas there is not sure yet."""
@@ -84,6 +86,17 @@ def lagging_nodes(nodes: Collection[OnlineNode]) -> list[NodeId]:
         return []
     lag_ms = LAG_TIMES * min(told.values()) + LAG_MS
     return [node for node, waits_ms in told.items() if waits_ms >= lag_ms]
+
+
+def lost_links(nodes: Collection[OnlineNode]) -> dict[NodeId, set[NodeId]]:
+    """For each of `nodes` that has any, the others that it cannot call or be called by: what it leads would go without those."""
+    online = {node.node for node in nodes}
+    lost: dict[NodeId, set[NodeId]] = {}
+    for node in nodes:
+        for peer in node.unreached & online:
+            lost.setdefault(node.node, set()).add(peer)
+            lost.setdefault(peer, set()).add(node.node)
+    return lost
 
 
 def encode_node(node: Node) -> bytes:
@@ -131,6 +144,8 @@ def encode_online(online: OnlineNode) -> bytes:
     }
     if online.waits_ms is not None:
         told["waits_ms"] = online.waits_ms
+    if online.unreached:
+        told["unreached"] = sorted(online.unreached)
     looking = {"is_looking": True, "looked_at": sorted(online.looked_at)} if online.is_looking else {}
     disk = {"is_full": online.is_full, "is_stalled": online.is_stalled}
     return encode_json({**told, **looking, **{name: True for name, is_so in disk.items() if is_so}})
@@ -152,5 +167,6 @@ def decode_online(value: bytes) -> OnlineNode:
             is_full=fields.has("is_full") and fields.truth("is_full"),
             is_stalled=fields.has("is_stalled") and fields.truth("is_stalled"),
             waits_ms=fields.number("waits_ms") if fields.has("waits_ms") else None,
+            unreached=frozenset(fields.all_parsed("unreached", parse_node_id) if fields.has("unreached") else ()),
         ),
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -16,7 +17,9 @@ from meshnode.catalog.open import open_catalog
 from meshnode.config import CatalogSettings
 from meshnode.core.keys import node_key
 from meshnode.core.nodes import decode_node, encode_node
+from meshnode.engine.write.lone_writers import IN_A_ROW
 from meshnode.ports import Compare, Put
+from tests.bench.push_load import PushLoad
 from tests.e2e.cluster import Cluster, running_cluster
 from tests.e2e.proxy import Proxy
 from tests.e2e.raw import send
@@ -85,3 +88,22 @@ def test_a_slow_link_is_measured_and_warned_of_and_a_dead_node_is_named(cluster:
     dead = cluster.meshnode("cluster", "status")
     assert "n3 cannot be reached from n1, n2 since" in dead.stderr
     assert "unreachable" in dead.stdout
+
+
+def test_a_node_that_calls_and_cannot_be_called_leaves_its_writes_to_the_others(cluster: Cluster) -> None:
+    slugs = [f"demo/r{number}" for number in range(3)]
+    load = PushLoad(slugs, len(slugs))
+    load.begin([cluster.http_port(3)])
+
+    def leads() -> bool:
+        before = cluster.log(3).count('"round_finished"')
+        load.prepare(IN_A_ROW + 1)
+        load.run([cluster.http_port(3)])
+        assert not load.failures
+        return cluster.log(3).count('"round_finished"') > before
+
+    assert leads()
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        send_through(cluster, "n3", closed.getsockname()[1])
+        wait_until(lambda: not leads(), deadline_s=120, what="n3 leads no push")

@@ -70,7 +70,7 @@ _VALUES: tuple[st.SearchStrategy[Any], ...] = (
     ),
     st.builds(
         OnlineNode, node=NODES, version=WORDS, started_at_ms=st.integers(0, 1 << 45), format_level=st.integers(1, 9),
-        waits_ms=st.none() | _COUNTS,
+        waits_ms=st.none() | _COUNTS, unreached=st.frozensets(NODES, max_size=3),
     ),
     st.builds(
         Application, application=WORDS, role=st.sampled_from(Role),

@@ -27,7 +27,16 @@ from meshnode.core.applications import Application, decode_application
 from meshnode.core.avoided import AvoidOrder, decode_avoid_order
 from meshnode.core.cluster import ClusterSettings, decode_settings
 from meshnode.core.control import MoveControl, decode_control
-from meshnode.core.nodes import Node, NodeState, OnlineNode, decode_node, decode_online, encode_node, lagging_nodes
+from meshnode.core.nodes import (
+    Node,
+    NodeState,
+    OnlineNode,
+    decode_node,
+    decode_online,
+    encode_node,
+    lagging_nodes,
+    lost_links,
+)
 from meshnode.core.partition import Partition, decode_partition
 from meshnode.core.quorum import has_quorum
 from meshnode.engine.ground.ranges import read_all
@@ -83,6 +92,8 @@ class ClusterMembership:
         self._stalled: frozenset[NodeId] = frozenset()
         """Other nodes that say so of their disks."""
         self._does_anybody_lag = False
+        self.lost_links: Mapping[NodeId, set[NodeId]] = {}
+        """As `core.nodes.lost_links`; by what all know, of this node too."""
         self._settings_entry: bytes | None = None
         self.has_position_agreement = False
         """Whether there is, or was, an agreement on positions of users."""
@@ -200,6 +211,7 @@ class ClusterMembership:
             self._online = {node.node: node for node in online}
             self._stalled = frozenset(node.node for node in online if node.is_stalled and node.node != self.own)
             self._does_anybody_lag = bool(lagging_nodes(online))
+            self.lost_links = lost_links(online)
         if keys.PARTITIONS in entries:
             self._take_partitions(entries[keys.PARTITIONS], reading)
         if keys.MOVE_CONTROL in entries:

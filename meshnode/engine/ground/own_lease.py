@@ -7,7 +7,7 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from meshnode.base.errors import CatalogUnavailable, MeshError, NotFound, OutcomeUnknown
-from meshnode.base.ids import PartitionId
+from meshnode.base.ids import NodeId, PartitionId
 from meshnode.config import ReplicationSettings
 from meshnode.core import keys
 from meshnode.core.formats import LEVEL_NEWEST
@@ -38,6 +38,7 @@ class OwnLease:
         self._is_retired = False
         self._is_looking = False
         self._looked_at: frozenset[PartitionId] = frozenset()
+        self._unreached: frozenset[NodeId] = frozenset()
         self._started_at_ms = site.clock.wall_ms()
 
     async def announce(self, *, is_looking: bool = False) -> None:
@@ -62,6 +63,10 @@ class OwnLease:
         if self._is_looking:
             self._looked_at = frozenset(partitions)
             await self._try_to_tell()
+
+    def note_unreached(self, peers: frozenset[NodeId]) -> None:
+        """Have the cluster told, with the next renewal, who is online and does not answer this node."""
+        self._unreached = peers
 
     async def _try_to_tell(self) -> None:
         with suppress(CatalogUnavailable, OutcomeUnknown, NotFound):  # who keeps the lease tells it later
@@ -96,6 +101,7 @@ class OwnLease:
             is_full=self._membership.is_full(self._own),
             is_stalled=self._membership.is_stalled(self._own),
             waits_ms=self.waits.told_ms(),
+            unreached=self._unreached,
         )
 
     async def _tell(self, lease: int) -> None:

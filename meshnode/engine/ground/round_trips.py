@@ -54,6 +54,8 @@ UNWELL_MS: Final = 2_000
 """Longest time between two measurements while they keep this node from something."""
 STARTING_MS: Final = 10_000
 """How long a peer that is not there may just be starting, as all of a new cluster's are."""
+UNREACHED_LEASES: Final = 2
+"""A peer that does not answer for so many leases, and keeps its own, is not just dead."""
 TELL_MS: Final = 60_000
 CHANGED: Final = 0.25
 """Share by which the best of a window changes before it is told out of turn."""
@@ -86,6 +88,8 @@ class _Measurements:
     unreachable_since_ms: int = 0
     missed_ms: int = 0
     """The same on the monotonic clock."""
+    online_ms: int | None = None
+    """When it first did not answer though it was online, on that clock; None: it has answered, or was offline, since."""
     reason: str = ""
     since_long: int = 0
     """Measurements since the last long call."""
@@ -112,6 +116,8 @@ class RoundTrips:
     metrics: RoundTripMetrics
     on_isolation: Callable[[str], None] = lambda _: None
     """Told after each measurement why this node should get no traffic where it reaches nobody, else ""."""
+    on_unreached: Callable[[frozenset[NodeId]], None] = lambda _: None
+    """Told after each measurement which peers stay online and do not answer."""
     now_s: Callable[[], float] = time.perf_counter
     _measured: dict[NodeId, _Measurements] = field(default_factory=dict)
     _told: RoundTripReport | None = None
@@ -218,6 +224,18 @@ class RoundTrips:
         async with asyncio.TaskGroup() as group:
             for peer in peers:
                 group.create_task(self._measure(peer, places), name=f"round trip {peer}")
+        self._note_unreached()
+
+    def _note_unreached(self) -> None:
+        now_ms, unreached = self.clock.monotonic_ms(), set()
+        for peer, one in self._measured.items():
+            if not one.unreachable_since_ms or peer not in self.membership.online():
+                one.online_ms = None
+            elif one.online_ms is None:
+                one.online_ms = now_ms
+            elif now_ms - one.online_ms >= UNREACHED_LEASES * self.settings.lease_ms:
+                unreached.add(peer)
+        self.on_unreached(frozenset(unreached))
 
     async def _measure(self, peer: NodeId, places: asyncio.Semaphore) -> None:
         measured = self._measured.setdefault(peer, _Measurements())

@@ -3,7 +3,7 @@
 Reads: consistent replicas and read replicas that are ONLINE and AVAILABLE; this node first if it is one of them (a hop
 saved) unless its replica is in trouble (then last), the others in random order. Writes: consistent replicas in one order that is the same for everyone, so that pushes to
 one repository queue in one place; a preference only, the record's compare-and-set makes it safe. Nodes whose disk is full or stalled come last,
-and before them those that lag (`engine/ground/own_waits.py`).
+before them those that have lost links to others, and before those the ones that lag (`engine/ground/own_waits.py`).
 A read replica that is still being filled comes last for a while (`engine/ground/read_refusals.py`). Nodes that reads are to go
 round come behind all others (`engine/ground/avoidance.py`).
 
@@ -204,9 +204,11 @@ class CandidateRouter:
                 raise Draining(f"this node takes no writes, ask another one: {reason}", node=self.site.own)
 
     def own_first(self, leaders: list[NodeId]) -> list[NodeId]:
-        """The same with this node first, unless its disk is full or stalled, or it lags."""
+        """The same with this node first, unless its disk is full or stalled, it lags, or it has lost more links than the first."""
         own, membership = self.site.own, self.membership
         is_unfit = membership.is_full(own) or membership.is_stalled(own) or own in membership.lagging_among(leaders)
+        if lost := membership.lost_links.get(own):
+            is_unfit |= len(lost) > len(membership.lost_links.get(leaders[0], ()))
         return leaders if is_unfit else sorted(leaders, key=lambda node: node != own)
 
     def is_everywhere(self) -> bool:
@@ -245,6 +247,12 @@ class CandidateRouter:
         # Not for a create: the quickest node would lead them all, and draw only its own partitions.
         if record is not None and (lagging := self.membership.lagging_among(ranked)):
             ranked.sort(key=lagging.__contains__)
+        if record is not None and (lost := self.membership.lost_links):
+            replicas = self.membership.partition(record.partition).replicas
+            # Links to other nodes count next: their clients could not come to that leader, and would choose a second one.
+            ranked.sort(
+                key=lambda node: (len(lost[node].intersection(replicas)), len(lost[node])) if node in lost else (0, 0)
+            )
         return sorted(self.membership.ordered(ranked), key=self.membership.is_full)
 
     def _unfilled_last(self, name: RepositoryName, nodes: list[NodeId]) -> list[NodeId]:

@@ -88,7 +88,7 @@ class Stragglers:
     def warnings(self) -> list[str]:
         """Who straggles though it is online; that the others are not is told elsewhere."""
         return [
-            f"{node} answers it too late, so its writes go on without {node}: look at that node's load and disk, and at the network between them"
+            f"{node} answers it too late, so writes that it leads go without {node}: look at that node's load and disk, and at the network between them"
             for node in sorted(self.nodes.intersection(self._membership.online()))[:_NAMED_MAX]
         ]
 

@@ -299,3 +299,20 @@ async def test_small_changes_are_no_news(before_ms: float, after_ms: float, expe
         trips = trips_of(network, membership, MemoryCatalog(), Metrics(node="n1", version="0.1.0"))
         reports.append(await trips.measure_once())
     assert is_news(*reports) is expected
+
+
+async def test_only_a_peer_that_outlives_its_lease_without_answering_is_told_as_unreached() -> None:
+    network, membership, clock, told = Network(n2=None, n3=None), FakeMembership(), HandClock(), []
+    trips = trips_of(network, membership, MemoryCatalog(), Metrics(node="n1", version="0.1.0"))
+    trips.clock, trips.on_unreached = clock, told.append
+
+    async def after_a_lease(*offline: NodeId) -> set[NodeId]:
+        clock.monotonic += trips.settings.lease_ms
+        membership.offline = frozenset(offline)
+        await trips.measure_once()
+        return told[-1]
+
+    assert [await after_a_lease(), await after_a_lease(), await after_a_lease(N3)] == [set(), set(), {N2}]
+    assert await after_a_lease() == {N2}, "one that has just started counts anew"
+    network.ways_ms["n2"] = 1.0
+    assert [await after_a_lease(), await after_a_lease()] == [set(), {N3}]

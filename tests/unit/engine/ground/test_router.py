@@ -62,6 +62,7 @@ class Village:
     suspects: set[NodeId] = field(default_factory=set)
     spared: set[NodeId] = field(default_factory=set)
     """By order of an administrator."""
+    lost_links: dict[NodeId, set[NodeId]] = field(default_factory=dict)
 
     def avoided(self) -> set[NodeId]:
         return self.spared
