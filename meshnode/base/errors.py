@@ -11,6 +11,7 @@ from typing import ClassVar, Final, Self, TypeAlias
 Fact: TypeAlias = str | int | float | bool | None
 
 NO_SPACE: Final = "no space left on device"
+UNWRITTEN: Final = "this replica cannot write what it has applied"
 FILE_FAILED: Final = "file operation failed"
 NO_GIT_NOW: Final = "cannot start git now"
 

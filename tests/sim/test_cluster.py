@@ -6,10 +6,12 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from meshnode.base.errors import (
+    UNWRITTEN,
     CatalogUnavailable,
     Corrupt,
     Fenced,
@@ -580,14 +582,21 @@ def test_a_full_disk_at_one_node_excludes_it_and_at_the_coordinator_refuses_the_
     play(story)
 
 
+@pytest.mark.parametrize("has_unwritten_files", [False, True])
 def test_a_replica_without_room_is_tried_again_at_its_own_pace_however_often_it_is_told(
-    caplog: pytest.LogCaptureFixture,
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, has_unwritten_files: bool
 ) -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
         await cluster.wait_until_consistent(NAME)
         disk = cluster.nodes[NodeId("n3")].disk
         disk.is_full = True
+        if has_unwritten_files:
+            own = cluster.engine("n3").replicas.disk
+            monkeypatch.setattr(own.reader, "snapshot", AsyncMock(side_effect=ReplicaBehind(UNWRITTEN)))
+            monkeypatch.setattr(own.packs, "missing", AsyncMock(side_effect=ReplicaBehind(UNWRITTEN)))
+            monkeypatch.setattr(own.store, "replace", AsyncMock(side_effect=ReplicaBehind(UNWRITTEN)))
+            monkeypatch.setattr("meshnode.engine.replica.sync.replay", AsyncMock(return_value=0))
         caplog.clear()
         begun = cluster.clock.monotonic_ms()
         for number in range(100):
@@ -597,6 +606,8 @@ def test_a_replica_without_room_is_tried_again_at_its_own_pace_however_often_it_
         assert cluster.clock.monotonic_ms() - begun >= 10_000
         assert 3 <= len(tries) <= 7
         assert all(record.levelname == "WARNING" for record in tries)
+        assert "repair_source_failed" not in caplog.messages
+        monkeypatch.undo()
         disk.is_full = False
         await cluster.wait_until_consistent(NAME)
 

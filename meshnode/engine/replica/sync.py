@@ -19,7 +19,15 @@ from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import (
+    UNWRITTEN,
+    Corrupt,
+    InvalidRequest,
+    MeshError,
+    Overloaded,
+    ReplicaBehind,
+    RepositoryNotFound,
+)
 from meshnode.base.ids import Generation, NodeId, ObjectId, RefName, RefValue, RoundId, parse_repository_id
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.config import ReplicationSettings
@@ -206,11 +214,14 @@ class Synchroniser:
     async def _local_snapshot(self, key: ReplicaKey) -> RefsSnapshot | None:
         """This replica's references; None where they are between two generations, or those of none: nothing to build on.
 
-        A replica that is being filled anew may be left so by a full disk and a power cut.
+        A replica that is being filled anew may be left so by a full disk and a power cut. Raises Overloaded where only its files
+        cannot be written: no source helps then.
         """
         try:
             return await self.replicas.disk.reader.snapshot(key)
         except (ReplicaBehind, Corrupt) as error:
+            if error.message == UNWRITTEN:
+                raise Overloaded(UNWRITTEN, **error.fields) from error
             log.info("local_references_not_used", extra={"repository": key.repository, "error": str(error)})
             return None
 

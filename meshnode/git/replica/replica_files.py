@@ -18,7 +18,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import Corrupt, MeshError, Overloaded, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import UNWRITTEN, Corrupt, MeshError, Overloaded, ReplicaBehind, RepositoryNotFound
 from meshnode.base.ids import Generation, PartitionId, RefName, RefValue, RoundId
 from meshnode.base.keyed_locks import Held, Turn
 from meshnode.base.lru import LruCache
@@ -189,7 +189,7 @@ class ReplicaFiles:
             try:
                 await on_disk(self.redo.write_deferred, key, may_join=may_join)
             except MeshError as error:
-                raise ReplicaBehind("this replica cannot write what it has applied", reason=error.message) from error
+                raise ReplicaBehind(UNWRITTEN, reason=error.message) from error
         return await self.load(key) if key in self.redo.deferred.lost else state
 
     async def load_state(self, key: ReplicaKey) -> ReplicaState | None:
