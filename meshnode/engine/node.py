@@ -514,9 +514,9 @@ class NodeEngine:
         self._notes.start()
         self.replicas.start()
         self.activity.check_with(lambda: ((), self.driver.stragglers.warnings()))
+        self.activity.check_with(lambda: ((), self.lease.waits.warnings()))
         if self.world.catalog_ping is not None:
             self.lease.waits.start(self.world.catalog_ping)
-            self.activity.check_with(lambda: ((), self.lease.waits.warnings()))
         await self.lease.announce(is_looking=not self.first_use.is_over)
         self.age.start()
         self.repairs.start()

@@ -116,6 +116,19 @@ def test_a_disk_that_is_somewhat_slower_is_no_lag() -> None:
     play_on_ways(story)
 
 
+def test_disks_that_are_all_slow_are_told_of_by_each_node() -> None:
+    async def story(cluster: MemoryCluster, ways: dict[str, Way]) -> None:
+        for disk_ms, time_ms, count in ((145, KNOWN_MS, 0), (305, KNOWN_MS, 1), (0, FORGOTTEN_MS, 0)):
+            for way in ways.values():
+                way.disk_ms = disk_ms
+            await cluster.clock.sleep(time_ms)
+            for node in ways:
+                told = [one.partition(";")[0] for one in cluster.engine(node).activity.warnings()]
+                assert told == ["its disk takes some 300 ms for a small write"] * count
+
+    play_on_ways(story, silent="n1")
+
+
 def test_a_node_that_gets_no_answer_in_time_while_its_lease_lives_on_is_gone_round_too() -> None:
     async def story(cluster: MemoryCluster, ways: dict[str, Way]) -> None:
         usual, second, third = ways

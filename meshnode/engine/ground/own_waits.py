@@ -30,6 +30,8 @@ CHANGED_MS: Final = 20
 """What differs by less than both together is no change: all nodes read the leases again whenever one changes."""
 DISK_FREE_MS: Final = 60
 """What does not count of a small write: on a busy node its thread waits so long for the processor and the interpreter."""
+DISK_SLOW_MS: Final = 150
+"""From here on operators are told, also where the other nodes are no quicker."""
 
 Ping = Callable[[], Awaitable[None]]
 
@@ -93,12 +95,11 @@ class OwnWaits:
         return self._catalog.ms + max(0, self.disk.ms - DISK_FREE_MS) if self._is_told else None
 
     def warnings(self) -> list[str]:
-        """That this node lags, where it does, and why."""
+        """That this node lags, where it does, and why; else that its disk is slow."""
+        cause = f"its disk takes some {self.disk.ms} ms for a small write; look at its limits, and at what else uses it"
         if self._site.own not in self._membership.lagging_among(self._membership.online()):
-            return []
-        if self.disk.ms - DISK_FREE_MS > self._catalog.ms:
-            cause = f"its disk takes some {self.disk.ms} ms for a small write; look at it, and at what else uses it"
-        else:
+            return [cause] if self.disk.ms >= DISK_SLOW_MS else []
+        if self.disk.ms - DISK_FREE_MS <= self._catalog.ms:
             cause = f"the catalog answers it in some {self._catalog.ms} ms; look at the network between them"
         return [f"it lags, so others lead its writes: {cause}"]
 
