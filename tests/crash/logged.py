@@ -90,6 +90,14 @@ class LoggedBesideGit(Logged):
         await self.push(site, objects.third, {NESTED.rpartition("/")[0]: objects.third})
 
 
+class LoggedRelease(LoggedBesideGit):
+    """The same where the whole file system is synced before git goes to work."""
+
+    async def act(self, site: Site) -> None:
+        site.stores.replicas.redo.one_by_one_max = 0
+        await super().act(site)
+
+
 class LoggedSharedRounds(Logged):
     """A round moves many references into packed-refs, which only the log has durably; then one is loose again."""
 

@@ -17,6 +17,7 @@ from tests.crash.logged import (
     LoggedLook,
     LoggedPacking,
     LoggedPushes,
+    LoggedRelease,
     LoggedSharedRounds,
     LoggedTurns,
 )
@@ -101,6 +102,7 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
         LoggedPushes,
         LoggedTurns,
         LoggedBesideGit,
+        LoggedRelease,
         LoggedSharedRounds,
         LoggedDeferred,
         LoggedLazily,

@@ -62,7 +62,7 @@ class RedoLog:
         self.is_allowed: Callable[[], bool] = lambda: False
         """Whether no older program, which would not read the log, may come to the directory."""
         self.one_by_one_max = 64
-        """For more names than these a checkpoint syncs the whole file system, and with it what others have written there."""
+        """For more names than these a checkpoint or a release syncs the whole file system, and with it what others have written there."""
         self._segments = Segments(layout.redo)
         self.deferred: Final = DeferredFiles(layout, self._segments, join)
         """Objects, references and history of a replica that is in here must not be read before `write_deferred`."""
@@ -170,8 +170,7 @@ class RedoLog:
         if not self.holds(key):
             return
         self.redo(key)
-        with self._noting_failure():
-            sync_names(self._layout.repository(key), self._segments.names_of(key))
+        self._sync([(key, self._segments.names_of(key))])
         try:
             self._segments.void(key)
         except OSError:
@@ -241,15 +240,18 @@ class RedoLog:
                 raise hindrance
             if closed:
                 self._segments.sync_lazy(but=closed)  # what these promised may be nowhere else
-            with self._noting_failure():
-                if self._file_system >= 0 and sum(len(names) for _, names in named) > self.one_by_one_max:
-                    durable.sync_all(self._file_system, self._layout.redo)
-                else:
-                    for key, names in named:
-                        sync_names(self._layout.repository(key), names)
+            self._sync(named)
             self._segments.remove(closed)
 
     # ------------------------------------------------------------ inside
+
+    def _sync(self, named: Sequence[tuple[ReplicaKey, Collection[str]]]) -> None:
+        with self._noting_failure():
+            if self._file_system >= 0 and sum(len(names) for _, names in named) > self.one_by_one_max:
+                durable.sync_all(self._file_system, self._layout.redo)
+            else:
+                for key, names in named:
+                    sync_names(self._layout.repository(key), names)
 
     def _lock_of(self, key: ReplicaKey) -> threading.Lock:
         return self._writing[hash(key) % _LOCKS]

@@ -234,6 +234,19 @@ async def test_a_replica_that_is_only_promised_is_there_for_whoever_looks(node: 
     assert await node.store.list_replicas() == []
 
 
+@pytest.mark.parametrize("pushes", [1, 40])
+async def test_a_release_of_many_files_syncs_the_file_system_once(node: Node, pushes: int) -> None:
+    node.replicas.redo.deferred.after_rounds = 1_000
+    for _ in range(pushes):
+        await node.push()
+    node.syncs()
+    await node.replicas.release(KEY)
+    kinds = [change.kind for change in node.changes]
+    assert (kinds.count("sync_all"), kinds.count("sync") > 1) == ((1, False) if pushes > 1 else (0, True))
+    assert not node.replicas.redo.holds(KEY)
+    await node.check(pushes)
+
+
 async def test_to_drop_a_round_that_was_never_kept_costs_no_sync(node: Node) -> None:
     await node.push()
     await node.push()
