@@ -195,6 +195,27 @@ class LoggedLook(LoggedLazily):
         redo.turn()
 
 
+class LoggedDrops(LoggedLazily):
+    """A vote is dropped beside deferred files; then one that a checkpoint has written, beside another that is applied."""
+
+    async def act(self, site: Site) -> None:
+        objects, redo = site.objects, site.stores.replicas.redo
+        redo.deferred.after_rounds = 0
+        await self.push(site, objects.second, {MAIN: objects.second})
+        lost = await self.go_back(site, objects.first)
+        await self.drop(site, lost)
+        lost = await self.go_back(site, objects.first)
+        await site.stores.replicas.checkpoint()
+        won = await self.vote(site, objects.third, self.writes.update({MAIN: objects.third}))
+        await self.drop(site, lost)
+        await site.publish(self.writes, won)
+
+    async def drop(self, site: Site, round_: Round) -> None:
+        site.tell(Dropped(round_))
+        await site.stores.store.discard(KEY, round_.round_id)
+        assert site.stores.replicas.redo.holds(KEY)
+
+
 class LoggedCombine(LoggedDeferred):
     """Packs that only the log has durably are combined, while files are deferred and a vote is open; then that is aborted."""
 

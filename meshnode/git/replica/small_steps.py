@@ -3,6 +3,7 @@
     prepare   record and pack are promised to the journal; for a create, the whole directory is
     apply     references are locked and looked at -> pack, references, HEAD, history are written; the journal's files mostly never are
               where branches move all the time: the same is deferred, with no look at the references and no sync of its own
+    discard   the journal's files are to be gone
 
 Each step says False, or None, where it has done nothing, and `round_steps.py` does it with syncs of its own: for a large pack, a fork,
 references that git moves (to what the pack does not bring, unless it is a packed commit), a long packed-refs, a history that is rewritten. The caller holds the replica's lock.
@@ -92,6 +93,20 @@ class SmallSteps:
             if not older or not await on_disk(self._are_commits, round_.key, older):
                 return tags
             return await self._batches.begin(self._publish(round_, base, older.issuperset))
+
+    async def discard(self, round_: Round) -> bool:
+        """Drop a round from the journal of a replica that the log has something of. Raises as `on_disk`."""
+        if not round_.base_generation or not self._redo.is_open() or not self._redo.holds(round_.key):
+            return False
+        with disk_errors():
+            await self._batches.begin(self._discard(round_))
+        return True
+
+    def _discard(self, round_: Round) -> Generator[None, None, None]:
+        self._redo.write_deferred(round_.key)
+        kinds = ("json", "idx", "pack") if round_.has_pack else ("json",)  # no record is ever without its pack
+        gone = [FileState(f"{_JOURNAL}/{round_.round_id}.{kind}", None) for kind in kinds]
+        yield from self._redo.write(round_.key, gone, {})
 
     def _are_commits(self, key: ReplicaKey, oids: Collection[ObjectId]) -> bool:
         self._redo.write_deferred(key)

@@ -6,7 +6,7 @@ What a round does to the files is in `round_steps.py` and `small_steps.py`, what
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Container, Coroutine, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -343,10 +343,9 @@ class GitReplicaStore:
         await drop_quarantine(self._replicas, key, round_id)
         if not self._replicas.is_replica(key):
             return
-        async with self._replicas.lock(key):
-            state = await self._replicas.load_locked(key, is_step=True)
-        if state is None or all(one.round_id != round_id for one in state.prepared):
-            return  # a change would have all that the redo log says of the replica written and synced
+        with suppress(Overloaded):  # the other way needs no room
+            if await self._discard_by_log(key, round_id):
+                return
         async with self._replicas.changing(key):
             state = await self._replicas.load_locked(key)
             if state is None:
@@ -358,6 +357,18 @@ class GitReplicaStore:
             else:
                 await self._forget_round(state, round_id)
                 await on_disk(sync_directory, self._layout.journal(key))  # a rebuild may keep what is still there
+
+    async def _discard_by_log(self, key: ReplicaKey, round_id: RoundId) -> bool:
+        """Whether the round is gone without a release, for which all that the redo log says of the replica is written and synced."""
+        async with self._replicas.stepping(key):
+            state = await self._replicas.load_locked(key, is_step=True)
+            kept = None if state is None else next((one for one in state.prepared if one.round_id == round_id), None)
+            if state is None or kept is None:
+                return True
+            if not await self._small.discard(kept):
+                return False
+            self._replicas.remember(replace(state, prepared=without(state.prepared, round_id)))
+            return True
 
     async def _replace(self, state: ReplicaState, filling: Filling) -> None:
         if not state.is_deleted and not self._replicas.is_replica(state.key):

@@ -247,6 +247,36 @@ async def test_a_release_of_many_files_syncs_the_file_system_once(node: Node, pu
     await node.check(pushes)
 
 
+@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize("is_written", [False, True])
+@pytest.mark.parametrize("pushes", [1, 4])
+async def test_to_drop_a_round_costs_one_sync_of_the_log(node: Node, pushes, is_written, is_killed) -> None:
+    for _ in range(pushes):
+        await node.push()
+    await node.stores.reader.snapshot(KEY)  # joining deferred packs is an entry of its own
+    dropped, kept = await node.vote("refs/heads/lost"), await node.vote()
+    if is_written:
+        await node.replicas.write_out(KEY)
+    node.syncs()
+    await node.store.discard(KEY, dropped.round_id)
+    assert node.syncs() == node.log()
+    if is_killed:
+        node.start()
+    assert [one.round_id for one in (await node.store.load(KEY)).prepared] == [kept.round_id]
+    await node.apply(kept)
+    await node.check(pushes + 1)
+
+
+async def test_a_round_is_dropped_where_the_log_has_no_room(node: Node) -> None:
+    await node.push()
+    dropped = await node.vote()
+    node.refuse = failing(errno.ENOSPC, {"write"}, "redo/")
+    await node.store.discard(KEY, dropped.round_id)
+    node.refuse = lambda _: 0
+    node.start()
+    await node.check(1)
+
+
 async def test_to_drop_a_round_that_was_never_kept_costs_no_sync(node: Node) -> None:
     await node.push()
     await node.push()
