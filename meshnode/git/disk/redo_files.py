@@ -8,8 +8,10 @@ from __future__ import annotations
 import errno
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping
+import threading
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +23,7 @@ from meshnode.presence import is_directory, is_file, is_link, is_there, paths_in
 
 STATE: Final = "mesh/state.json"
 """Entries that have this file make their replica."""
+SYNCS_AT_ONCE: Final = 16
 _TEMPORARY: Final = "mesh/redo.tmp"
 _SYNCED_AS_A_WHOLE: Final = frozenset({"ext4", "xfs", "tmpfs"})
 """File systems whose syncfs is known to wait for the device; that of FUSE does nothing."""
@@ -141,13 +144,52 @@ def _mode_of(name: str) -> int:
 
 def sync_names(top: Path, names: Iterable[str]) -> None:
     """Make files of a replica durable as they are now, there or not: their bytes, then the directories that name them."""
+    for path in chain(*_paths_of(top, names)):
+        _sync_if_there(path)
+
+
+def sync_names_together(named: Iterable[tuple[Path, Iterable[str]]]) -> None:
+    """`sync_names` of several replicas in several threads: a file system commits once for all syncs that wait together."""
+    found = [_paths_of(top, names) for top, names in named]
+    _sync_together([path for files, _ in found for path in files])
+    _sync_together([path for _, directories in found for path in directories])
+
+
+def _sync_together(paths: Sequence[str]) -> None:
+    left, errors = iter(paths), list[OSError]()
+
+    def work() -> None:
+        try:
+            for path in left:
+                _sync_if_there(path)
+        except OSError as error:
+            errors.append(error)
+
+    helpers = []
+    with suppress(RuntimeError):  # at a container's limit of processes, those that are there do the work
+        for _ in range(min(SYNCS_AT_ONCE, len(paths)) - 1):
+            helper = threading.Thread(target=work, name="disk-sync", daemon=True)
+            helper.start()
+            helpers.append(helper)
+    work()
+    for helper in helpers:
+        helper.join()
+    if errors:
+        raise max(errors, key=lambda error: error.errno == errno.EIO)  # the system tells of that one only once
+
+
+def _paths_of(top: Path, names: Iterable[str]) -> tuple[list[str], list[str]]:
+    """The files among some names that may be there; and their directories, inner ones first."""
     paths = {f"{top}/{name}".rstrip("/") for name in names}
     directories = {os.path.dirname(path) for path in paths}
     if f"{top}/{STATE}" in paths:
         directories.add(str(top.parent))
-    for path in (*sorted(not_gone(paths) - directories), *sorted(directories, reverse=True)):
-        with suppress(FileNotFoundError, NotADirectoryError):
-            sync_file(path)
+    return sorted(not_gone(paths) - directories), sorted(directories, reverse=True)
+
+
+def _sync_if_there(path: str) -> None:
+    with suppress(FileNotFoundError, NotADirectoryError):
+        sync_file(path)
 
 
 def sync_ways(top: Path, names: Iterable[str]) -> None:

@@ -36,6 +36,7 @@ from meshnode.git.disk.redo_files import (
     can_sync_all,
     redo_files,
     sync_names,
+    sync_names_together,
     sync_ways,
     write_files,
     write_replica,
@@ -247,11 +248,13 @@ class RedoLog:
 
     def _sync(self, named: Sequence[tuple[ReplicaKey, Collection[str]]]) -> None:
         with self._noting_failure():
-            if self._file_system >= 0 and sum(len(names) for _, names in named) > self.one_by_one_max:
-                durable.sync_all(self._file_system, self._layout.redo)
-            else:
+            if sum(len(names) for _, names in named) <= self.one_by_one_max:
                 for key, names in named:
                     sync_names(self._layout.repository(key), names)
+            elif self._file_system >= 0:
+                durable.sync_all(self._file_system, self._layout.redo)
+            else:
+                sync_names_together((self._layout.repository(key), names) for key, names in named)
 
     def _lock_of(self, key: ReplicaKey) -> threading.Lock:
         return self._writing[hash(key) % _LOCKS]

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import errno
+import threading
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import product
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Change
-from meshnode.git.disk.redo_files import STATE, sync_names
+from meshnode.git.disk.redo_files import STATE, SYNCS_AT_ONCE, sync_names, sync_names_together
 
 
 @pytest.mark.parametrize("gone", [1, 100])
@@ -34,3 +38,50 @@ def test_files_are_synced_before_their_directories_however_many_are_gone(tmp_pat
     finally:
         durable.observe(None)
     assert synced == [*there, "refs/topic", "refs", "packs", "mesh", "."]
+
+
+def sync_two_replicas(place: Path, on_sync: Callable[[Path], None]) -> None:
+    """Sync `SYNCS_AT_ONCE` packs of each, together."""
+    names = [f"packs/{number}" for number in range(SYNCS_AT_ONCE)]
+    for top, name in product("ab", names):
+        (place / top / name).parent.mkdir(parents=True, exist_ok=True)
+        (place / top / name).touch()
+
+    @contextmanager
+    def observer(change: Change) -> Iterator[None]:
+        on_sync(change.path)
+        yield
+
+    durable.observe(observer)
+    try:
+        sync_names_together((place / top, [*names, "packs/gone"]) for top in "ab")
+    finally:
+        durable.observe(None)
+
+
+@pytest.mark.parametrize("has_threads", [True, False])
+def test_many_files_wait_for_the_disk_together_and_before_any_directory(tmp_path: Path, monkeypatch, has_threads):
+    together, synced = threading.Barrier(SYNCS_AT_ONCE if has_threads else 1, timeout=60), []
+    if not has_threads:
+        monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
+
+    def on_sync(path: Path) -> None:
+        if path.is_file():
+            together.wait()
+        synced.append(path)
+
+    sync_two_replicas(tmp_path, on_sync)
+    assert sorted(synced[:-2]) == sorted(tmp_path.glob("*/packs/*"))
+    assert sorted(synced[-2:]) == sorted(tmp_path.glob("*/packs"))
+
+
+def test_of_errors_that_come_together_the_one_of_the_disk_is_told(tmp_path: Path) -> None:
+    together = threading.Barrier(SYNCS_AT_ONCE, timeout=60)
+
+    def on_sync(path: Path) -> None:
+        together.wait()
+        raise OSError(errno.EIO if path.name == "7" else errno.EMFILE, "planted")
+
+    with pytest.raises(OSError, match="planted") as caught:
+        sync_two_replicas(tmp_path, on_sync)
+    assert caught.value.errno == errno.EIO

@@ -234,15 +234,23 @@ async def test_a_replica_that_is_only_promised_is_there_for_whoever_looks(node: 
     assert await node.store.list_replicas() == []
 
 
-@pytest.mark.parametrize("pushes", [1, 40])
-async def test_a_release_of_many_files_syncs_the_file_system_once(node: Node, pushes: int) -> None:
+@pytest.mark.parametrize(("pushes", "can_sync_all"), [(1, True), (40, True), (40, False)])
+async def test_a_release_of_many_files_syncs_the_file_system_once_where_it_can(
+    node: Node, monkeypatch, pushes: int, can_sync_all: bool
+) -> None:
+    monkeypatch.setattr(redo_log, "can_sync_all", lambda _: can_sync_all)
+    node.start()
     node.replicas.redo.deferred.after_rounds = 1_000
     for _ in range(pushes):
         await node.push()
     node.syncs()
     await node.replicas.release(KEY)
     kinds = [change.kind for change in node.changes]
-    assert (kinds.count("sync_all"), kinds.count("sync") > 1) == ((1, False) if pushes > 1 else (0, True))
+    if pushes > 1 and can_sync_all:
+        assert [kind for kind in kinds if "sync" in kind] == ["sync_all", "sync"], "and the entry that voids the others"
+    else:
+        assert "sync_all" not in kinds
+        assert set(node.path.glob("objects/pack/*")) <= set(node.syncs())
     assert not node.replicas.redo.holds(KEY)
     await node.check(pushes)
 
