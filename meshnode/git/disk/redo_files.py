@@ -156,13 +156,13 @@ def sync_names_together(named: Iterable[tuple[Path, Iterable[str]]]) -> None:
 
 
 def _sync_together(paths: Sequence[str]) -> None:
-    left, errors = iter(paths), list[OSError]()
+    left, errors = iter(paths), list[Exception]()
 
     def work() -> None:
         try:
             for path in left:
                 _sync_if_there(path)
-        except OSError as error:
+        except Exception as error:  # noqa: BLE001 - goes to the caller, who must not believe in the sync
             errors.append(error)
 
     helpers = []
@@ -175,7 +175,7 @@ def _sync_together(paths: Sequence[str]) -> None:
     for helper in helpers:
         helper.join()
     if errors:
-        raise max(errors, key=lambda error: error.errno == errno.EIO)  # the system tells of that one only once
+        raise max(errors, key=lambda error: getattr(error, "errno", 0) == errno.EIO)  # that is told only once
 
 
 def _paths_of(top: Path, names: Iterable[str]) -> tuple[list[str], list[str]]:

@@ -77,6 +77,8 @@ class RedoLog:
         self._checkpointing = threading.Lock()
         self._file_system = -1
         """Open since the start: syncfs tells of what has failed since then. -1: it is not used."""
+        self._syncing_all = threading.Lock()
+        """Of two at once, syncfs would tell only one of a failure."""
         self._failure: OSError | None = None
         """Why files could not be synced. The log stays for the next start then, and takes no more steps."""
 
@@ -247,14 +249,18 @@ class RedoLog:
     # ------------------------------------------------------------ inside
 
     def _sync(self, named: Sequence[tuple[ReplicaKey, Collection[str]]]) -> None:
-        with self._noting_failure():
-            if sum(len(names) for _, names in named) <= self.one_by_one_max:
-                for key, names in named:
-                    sync_names(self._layout.repository(key), names)
-            elif self._file_system >= 0:
+        places = [(self._layout.repository(key), names) for key, names in named]
+        are_many = sum(len(names) for _, names in named) > self.one_by_one_max
+        if are_many and self._file_system >= 0:
+            with self._syncing_all, self._noting_failure():
                 durable.sync_all(self._file_system, self._layout.redo)
+            return
+        with self._noting_failure():
+            if are_many:
+                sync_names_together(places)
             else:
-                sync_names_together((self._layout.repository(key), names) for key, names in named)
+                for top, names in places:
+                    sync_names(top, names)
 
     def _lock_of(self, key: ReplicaKey) -> threading.Lock:
         return self._writing[hash(key) % _LOCKS]

@@ -75,6 +75,19 @@ def test_many_files_wait_for_the_disk_together_and_before_any_directory(tmp_path
     assert sorted(synced[-2:]) == sorted(tmp_path.glob("*/packs"))
 
 
+def test_whatever_goes_wrong_in_another_thread_fails_the_sync(tmp_path: Path) -> None:
+    together = threading.Barrier(SYNCS_AT_ONCE, timeout=60)
+
+    def on_sync(path: Path) -> None:
+        if path.parts[-3] == "a":
+            together.wait()
+            if threading.current_thread() is not threading.main_thread():
+                raise MemoryError
+
+    with pytest.raises(MemoryError):
+        sync_two_replicas(tmp_path, on_sync)
+
+
 def test_of_errors_that_come_together_the_one_of_the_disk_is_told(tmp_path: Path) -> None:
     together = threading.Barrier(SYNCS_AT_ONCE, timeout=60)
 

@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import shutil
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -253,6 +254,42 @@ async def test_a_release_of_many_files_syncs_the_file_system_once_where_it_can(
         assert set(node.path.glob("objects/pack/*")) <= set(node.syncs())
     assert not node.replicas.redo.holds(KEY)
     await node.check(pushes)
+
+
+async def test_a_release_beside_a_checkpoint_that_fails_does_not_void_the_log(node: Node) -> None:
+    """The system tells only one of two syncs of the file system that bytes were lost."""
+    redo, begun, met = node.replicas.redo, threading.Event(), threading.Event()
+    await node.push()
+    redo.one_by_one_max = 0
+
+    class Watched:
+        lock = threading.Lock()
+
+        def __enter__(self) -> None:
+            if begun.is_set():
+                met.set()
+            self.lock.acquire()
+
+        def __exit__(self, *_: object) -> None:
+            self.lock.release()
+
+    def fail_first(change: Change) -> int:
+        if change.kind != "sync_all" or begun.is_set():
+            return 0
+        begun.set()
+        met.wait(60)
+        return errno.EIO
+
+    redo._syncing_all, node.refuse = Watched(), fail_first
+    checkpoint = asyncio.ensure_future(node.replicas.checkpoint())
+    await asyncio.to_thread(begun.wait, 60)
+    try:
+        with pytest.raises(MeshError):
+            await node.replicas.release(KEY)
+    finally:
+        met.set()
+        await checkpoint
+    assert redo.holds(KEY)
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
