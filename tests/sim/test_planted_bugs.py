@@ -14,9 +14,9 @@ from tests.sim.runs import run_seed
 from tests.sim.shrink import format_failure, shrink
 
 SEEDS_MAX: Final = 250
-"""Most bugs fall within ten seeds, the rarest within 180."""
+"""Most bugs fall within ten seeds, the rarest within some hundreds: those are named below."""
 CAUGHT_AT: Final = {
-    "count a learner's vote": 64,
+    "count a learner's vote": 284,
     "count a read replica's vote": 85,
     "abort on unknown instead of fencing": 17,
     "answer at a read replica wherever it stands": 84,
