@@ -21,7 +21,7 @@ CAUGHT_AT: Final = {
     "abort on unknown instead of fencing": 17,
     "answer at a read replica wherever it stands": 84,
     "publish whatever is configured by now": 349,
-    "publish over a fence": 257,
+    "publish over a fence": 136,
     "drop an old round without a fence": 58,
     "serve without looking at the disk first": 3,
     "ignore the position of a read": 7,
