@@ -75,7 +75,7 @@ class LoggedTurns(Logged):
         round_ = await self.vote(site, objects.second, self.writes.update({MAIN: objects.second}))
         redo.turn()
         await site.publish(self.writes, round_)
-        redo.one_by_one_max = 0
+        redo.syncs.one_by_one_max = 0
         redo.turn()
 
 
@@ -94,7 +94,7 @@ class LoggedRelease(LoggedBesideGit):
     """The same where the whole file system is synced before git goes to work."""
 
     async def act(self, site: Site) -> None:
-        site.stores.replicas.redo.one_by_one_max = 0
+        site.stores.replicas.redo.syncs.one_by_one_max = 0
         await super().act(site)
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from meshnode.core.round import ReplicaKey, Round, decode_round
-from meshnode.git.disk import redo_log
+from meshnode.git.disk import redo_log, redo_syncs
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.disk.redo_segments import Segments
@@ -95,7 +95,7 @@ def a_log_that_is_not_synced() -> None:
 
 def a_checkpoint_that_syncs_nothing() -> None:
     """Entries go while the files that they name are in memory alone."""
-    _put(redo_log, sync_names=lambda *_: None)
+    _put(redo_syncs, sync_names=lambda *_: None)
 
 
 def _lazy_unless_in(caller: str) -> None:

@@ -1,34 +1,25 @@
-"""Makes a replica's files what the redo log says, and makes many files durable at once.
+"""Makes a replica's files what the redo log says.
 
-Source: syncfs(2), posix_fadvise(2), proc_pid_mountinfo(5).
+Source: posix_fadvise(2).
 """
 
 from __future__ import annotations
 
 import errno
 import os
-import re
-import threading
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
-from itertools import chain
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import add_synced_directory, not_gone, read_file, sync_directory, sync_file, write_new
+from meshnode.git.disk.files import add_synced_directory, write_new
 from meshnode.git.disk.redo_entries import Files, FileState
 from meshnode.presence import is_directory, is_file, is_link, is_there, paths_in
 
 STATE: Final = "mesh/state.json"
 """Entries that have this file make their replica."""
-SYNCS_AT_ONCE: Final = 16
 _TEMPORARY: Final = "mesh/redo.tmp"
-_SYNCED_AS_A_WHOLE: Final = frozenset({"ext4", "xfs", "tmpfs"})
-"""File systems whose syncfs is known to wait for the device; that of FUSE does nothing."""
-_KERNEL_MIN: Final = (5, 8)
-"""From here on syncfs tells of what could not be written."""
 _DAMAGE: Final = frozenset({errno.EIO, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST, errno.ENAMETOOLONG})
 """After these an entry is given up. Others pass, and may be met by all replicas at once: no room, no descriptors, no right."""
 
@@ -140,68 +131,3 @@ def _write_end(path: str, data: bytes, offset: int) -> None:
 
 def _mode_of(name: str) -> int:
     return 0o444 if name.endswith((".pack", ".idx")) else 0o644
-
-
-def sync_names(top: Path, names: Iterable[str]) -> None:
-    """Make files of a replica durable as they are now, there or not: their bytes, then the directories that name them."""
-    for path in chain(*_paths_of(top, names)):
-        _sync_if_there(path)
-
-
-def sync_names_together(named: Iterable[tuple[Path, Iterable[str]]]) -> None:
-    """`sync_names` of several replicas in several threads: a file system commits once for all syncs that wait together."""
-    found = [_paths_of(top, names) for top, names in named]
-    _sync_together([path for files, _ in found for path in files])
-    _sync_together([path for _, directories in found for path in directories])
-
-
-def _sync_together(paths: Sequence[str]) -> None:
-    left, errors = iter(paths), list[Exception]()
-
-    def work() -> None:
-        try:
-            for path in left:
-                _sync_if_there(path)
-        except Exception as error:  # noqa: BLE001 - goes to the caller, who must not believe in the sync
-            errors.append(error)
-
-    helpers = []
-    with suppress(RuntimeError):  # at a container's limit of processes, those that are there do the work
-        for _ in range(min(SYNCS_AT_ONCE, len(paths)) - 1):
-            helper = threading.Thread(target=work, name="disk-sync", daemon=True)
-            helper.start()
-            helpers.append(helper)
-    work()
-    for helper in helpers:
-        helper.join()
-    if errors:
-        raise max(errors, key=lambda error: getattr(error, "errno", 0) == errno.EIO)  # that is told only once
-
-
-def _paths_of(top: Path, names: Iterable[str]) -> tuple[list[str], list[str]]:
-    """The files among some names that may be there; and their directories, inner ones first."""
-    paths = {f"{top}/{name}".rstrip("/") for name in names}
-    directories = {os.path.dirname(path) for path in paths}
-    if f"{top}/{STATE}" in paths:
-        directories.add(str(top.parent))
-    return sorted(not_gone(paths) - directories), sorted(directories, reverse=True)
-
-
-def _sync_if_there(path: str) -> None:
-    with suppress(FileNotFoundError, NotADirectoryError):
-        sync_file(path)
-
-
-def sync_ways(top: Path, names: Iterable[str]) -> None:
-    """Make the directories durable that files of a replica lie in, its own too."""
-    for path in sorted({top / above for name in names for above in Path(name).parents} | {top.parent}, reverse=True):
-        sync_directory(path)
-
-
-def can_sync_all(place: Path) -> bool:
-    """Whether `durable.sync_all` of the file system that has `place` promises what a sync of each file does."""
-    kernel = tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
-    device = place.stat().st_dev
-    line = rf"(?m)^\d+ \d+ {os.major(device)}:{os.minor(device)} .* - (\S+) "
-    found = re.search(line, os.fsdecode(read_file("/proc/self/mountinfo") or b""))
-    return kernel >= _KERNEL_MIN and found is not None and found[1] in _SYNCED_AS_A_WHOLE

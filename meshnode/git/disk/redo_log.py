@@ -14,34 +14,22 @@ Who promises, writes, exchanges or releases holds the replica's lock. Source: do
 
 from __future__ import annotations
 
-import errno
 import logging
 import os
 import threading
-import weakref
 from collections.abc import Callable, Collection, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.core.round import ReplicaKey
-from meshnode.git.disk import durable
 from meshnode.git.disk.deferred_files import DeferredFiles, Join
 from meshnode.git.disk.files import add_synced_directory, read_file
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState, fold_entries, fold_files
-from meshnode.git.disk.redo_files import (
-    STATE,
-    Put,
-    can_sync_all,
-    redo_files,
-    sync_names,
-    sync_names_together,
-    sync_ways,
-    write_files,
-    write_replica,
-)
+from meshnode.git.disk.redo_files import STATE, Put, redo_files, write_files, write_replica
 from meshnode.git.disk.redo_segments import Segment, Segments, read_entries
+from meshnode.git.disk.redo_syncs import FileSyncs, sync_names
 
 log = logging.getLogger("meshnode.git")
 
@@ -62,8 +50,8 @@ class RedoLog:
         self._on_redo = on_redo
         self.is_allowed: Callable[[], bool] = lambda: False
         """Whether no older program, which would not read the log, may come to the directory."""
-        self.one_by_one_max = 64
-        """For more names than these a checkpoint or a release syncs the whole file system, and with it what others have written there."""
+        self.syncs: Final = FileSyncs(layout)
+        """After its `failure` the log stays for the next start, and takes no more steps."""
         self._segments = Segments(layout.redo)
         self.deferred: Final = DeferredFiles(layout, self._segments, join)
         """Objects, references and history of a replica that is in here must not be read before `write_deferred`."""
@@ -75,18 +63,12 @@ class RedoLog:
         self._writing = [threading.Lock() for _ in range(_LOCKS)]
         """For what is unwritten of a replica: readers and checkpoints come to that without its own lock."""
         self._checkpointing = threading.Lock()
-        self._file_system = -1
-        """Open since the start: syncfs tells of what has failed since then. -1: it is not used."""
-        self._syncing_all = threading.Lock()
-        """Of two at once, syncfs would tell only one of a failure."""
-        self._failure: OSError | None = None
-        """Why files could not be synced. The log stays for the next start then, and takes no more steps."""
 
     # ------------------------------------------------------------ questions
 
     def is_open(self) -> bool:
         """Whether a step may go by the log now."""
-        is_sound = self._failure is None and not self._segments.has_gap()
+        is_sound = self.syncs.failure is None and not self._segments.has_gap()
         return is_sound and self._segments.size_bytes() < BYTES_MAX and self.is_allowed()
 
     def is_turn_due(self) -> bool:
@@ -173,7 +155,7 @@ class RedoLog:
         if not self.holds(key):
             return
         self.redo(key)
-        self._sync([(key, self._segments.names_of(key))])
+        self.syncs.sync([(key, self._segments.names_of(key))])
         try:
             self._segments.void(key)
         except OSError:
@@ -189,8 +171,7 @@ class RedoLog:
             self.release(key)
         elif self.names(key, STATE):
             # A power cut could take the whole directory, and the log would not bring the new files back.
-            with self._noting_failure():
-                sync_ways(self._layout.repository(key), new)
+            self.syncs.sync_ways(key, new)
         with self.deferred.writing(key):
             yield
             named = self._segments.names_of(key)
@@ -203,9 +184,7 @@ class RedoLog:
     def recover(self) -> None:
         """Bring what the last run logged into the files, before anything else looks at them. Raises Corrupt."""
         add_synced_directory(self._layout.redo)
-        if can_sync_all(self._layout.redo):
-            self._file_system = os.open(self._layout.redo, os.O_RDONLY | os.O_CLOEXEC)
-            weakref.finalize(self, os.close, self._file_system)
+        self.syncs.open()
         self._unwritten = fold_entries(read_entries(self._layout.redo))
         self._begun = set(self._unwritten)
         self._segments.adopt({key: set(files) for key, files in self._unwritten.items()})
@@ -243,24 +222,10 @@ class RedoLog:
                 raise hindrance
             if closed:
                 self._segments.sync_lazy(but=closed)  # what these promised may be nowhere else
-            self._sync(named)
+            self.syncs.sync(named)
             self._segments.remove(closed)
 
     # ------------------------------------------------------------ inside
-
-    def _sync(self, named: Sequence[tuple[ReplicaKey, Collection[str]]]) -> None:
-        places = [(self._layout.repository(key), names) for key, names in named]
-        are_many = sum(len(names) for _, names in named) > self.one_by_one_max
-        if are_many and self._file_system >= 0:
-            with self._syncing_all, self._noting_failure():
-                durable.sync_all(self._file_system, self._layout.redo)
-            return
-        with self._noting_failure():
-            if are_many:
-                sync_names_together(places)
-            else:
-                for top, names in places:
-                    sync_names(top, names)
 
     def _lock_of(self, key: ReplicaKey) -> threading.Lock:
         return self._writing[hash(key) % _LOCKS]
@@ -301,17 +266,3 @@ class RedoLog:
         del self._unwritten[key]
         self._since.pop(key, None)
         self._begun.remove(key)
-
-    @contextmanager
-    def _noting_failure(self) -> Iterator[None]:
-        """Sync inside. The system tells only once of bytes that a disk did not take, so no later sync is believed."""
-        if self._failure is not None:
-            raise OSError(
-                errno.EAGAIN, f"files could not be synced ({self._failure}); check the disk, and restart this node"
-            )
-        try:
-            yield
-        except OSError as error:
-            if error.errno == errno.EIO:
-                self._failure = error
-            raise

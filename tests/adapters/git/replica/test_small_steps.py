@@ -17,7 +17,7 @@ from meshnode.base.errors import Corrupt, MeshError, Overloaded
 from meshnode.base.ids import HEAD, RepositoryId, symbolic
 from meshnode.config import ReplicationSettings
 from meshnode.core.round import ReplicaKey, Round, WriteKind
-from meshnode.git.disk import durable, redo_log
+from meshnode.git.disk import durable, redo_log, redo_syncs
 from meshnode.git.disk.durable import Change
 from meshnode.git.disk.redo_segments import SPARE
 from meshnode.git.process.command import GitCommands
@@ -239,7 +239,7 @@ async def test_a_replica_that_is_only_promised_is_there_for_whoever_looks(node: 
 async def test_a_release_of_many_files_syncs_the_file_system_once_where_it_can(
     node: Node, monkeypatch, pushes: int, can_sync_all: bool
 ) -> None:
-    monkeypatch.setattr(redo_log, "can_sync_all", lambda _: can_sync_all)
+    monkeypatch.setattr(redo_syncs, "can_sync_all", lambda _: can_sync_all)
     node.start()
     node.replicas.redo.deferred.after_rounds = 1_000
     for _ in range(pushes):
@@ -260,7 +260,7 @@ async def test_a_release_beside_a_checkpoint_that_fails_does_not_void_the_log(no
     """The system tells only one of two syncs of the file system that bytes were lost."""
     redo, begun, met = node.replicas.redo, threading.Event(), threading.Event()
     await node.push()
-    redo.one_by_one_max = 0
+    redo.syncs.one_by_one_max = 0
 
     class Watched:
         lock = threading.Lock()
@@ -280,7 +280,7 @@ async def test_a_release_beside_a_checkpoint_that_fails_does_not_void_the_log(no
         met.wait(60)
         return errno.EIO
 
-    redo._syncing_all, node.refuse = Watched(), fail_first
+    redo.syncs._syncing_all, node.refuse = Watched(), fail_first
     checkpoint = asyncio.ensure_future(node.replicas.checkpoint())
     await asyncio.to_thread(begun.wait, 60)
     try:

@@ -14,7 +14,8 @@ import pytest
 
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Change
-from meshnode.git.disk.redo_files import STATE, SYNCS_AT_ONCE, sync_names, sync_names_together
+from meshnode.git.disk.redo_files import STATE
+from meshnode.git.disk.redo_syncs import SYNCS_AT_ONCE, sync_names, sync_names_together
 
 
 @pytest.mark.parametrize("gone", [1, 100])
