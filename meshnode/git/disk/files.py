@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from itertools import islice
@@ -84,7 +85,12 @@ def add_synced_directory(path: Place) -> None:
     """Make a directory in one that is there, durably; nothing happens where it is there itself."""
     if not is_there(path):
         durable.make_directory(path)
-        sync_directory(os.path.dirname(path))
+        try:
+            sync_directory(os.path.dirname(path))
+        except OSError:
+            with suppress(OSError):
+                durable.remove_directory(Path(path))  # or the next call would take it for durable
+            raise
 
 
 def sync_tree(path: Path) -> None:

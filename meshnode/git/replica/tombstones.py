@@ -14,22 +14,21 @@ from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import parse_partition_id, parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import read_file, sync_directory, write_durable
+from meshnode.git.disk.files import add_synced_directory, read_file, sync_directory, write_file
 from meshnode.git.disk.layout import Layout
 from meshnode.git.replica.state import decode_state, encode_state
 from meshnode.ports import ReplicaState
-from meshnode.presence import is_directory, is_there, paths_in
+from meshnode.presence import is_directory, paths_in
 
 
 def write_tombstone(layout: Layout, state: ReplicaState) -> None:
     """Keep `state`, which is that after the delete, durably. Repeatable."""
     directory = layout.data / "deleted"
-    if not is_there(directory):
-        durable.make_directory(directory)
-        sync_directory(layout.data)
+    add_synced_directory(directory)
     path = directory / _name_of(state.key)
     if read_file(path) != encode_state(state):
-        write_durable(path, encode_state(state))
+        write_file(path, encode_state(state))
+    sync_directory(directory)
 
 
 def remove_tombstones(layout: Layout, keys: Iterable[ReplicaKey]) -> None:

@@ -22,7 +22,7 @@ from meshnode.base.errors import Corrupt, DeadlineExceeded, Hindered
 from meshnode.base.ids import HEAD, ObjectId, RefName, RefValue, symbolic_target
 from meshnode.core.refs import RefEdit
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import disk_full, on_disk
+from meshnode.git.disk.files import disk_full, on_disk, sync_directory
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import lacks_space
 from meshnode.git.replica.refs import DiskRefs, read_refs, remove_locks, write_packed, write_symbolic
@@ -59,6 +59,7 @@ async def write_edits(
     disk = await read_disk(commands, git_dir, object_format)
     rest = await in_background(len(direct), edits_left, disk.refs, direct)
     if not rest:
+        await on_disk(sync_directory, git_dir)  # an earlier try may have got no further than to rename packed-refs
         return direct
     await _write_whole(commands, git_dir, disk, rest)
     return ()
