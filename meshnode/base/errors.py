@@ -13,6 +13,7 @@ Fact: TypeAlias = str | int | float | bool | None
 NO_SPACE: Final = "no space left on device"
 UNWRITTEN: Final = "this replica cannot write what it has applied"
 FILE_FAILED: Final = "file operation failed"
+NOT_TAKEN: Final = "the node's disk did not take a write; try again"
 NO_GIT_NOW: Final = "cannot start git now"
 
 
@@ -135,7 +136,7 @@ class Draining(MeshError):
 
 
 class Hindered(MeshError):
-    """The node's machine kept git from its work, as for want of memory. Ask another node: nothing is damaged."""
+    """The node's machine kept it or git from its work, as for want of memory, or by a write that failed. Ask another node: nothing is damaged."""
 
     code = "UNAVAILABLE"
 

@@ -101,7 +101,11 @@ _BY_ERROR: Final[tuple[tuple[type[MeshError], ExitCode, str], ...]] = (
     (PeerUnavailable, ExitCode.UNREACHABLE, "check that the nodes run with `meshnode doctor`"),
     (RemoteUnavailable, ExitCode.UNREACHABLE, "look at that server, then run the command again"),
     (RemoteRefused, ExitCode.REFUSED, "see `[imports]` in the settings of the nodes, and the URL"),
-    (Hindered, ExitCode.UNREACHABLE, "look at the memory and the limits of that node, then run the command again"),
+    (
+        Hindered,
+        ExitCode.UNREACHABLE,
+        "look at the memory, the limits and the disk of that node, then run the command again",
+    ),
     (Draining, ExitCode.UNREACHABLE, "ask another node, or `meshnode node enable` this one"),
     (OutcomeUnknown, ExitCode.UNKNOWN, "look whether it took effect before you repeat it"),
     (DeadlineExceeded, ExitCode.UNREACHABLE, "run the command again"),

@@ -157,6 +157,11 @@ class DeferredFiles:
                     if not self._replicas[key]:
                         del self._replicas[key]
 
+    def give_up(self, key: ReplicaKey, damage: Corrupt) -> None:
+        """Note that a replica's files cannot be made what the log says."""
+        log.warning("replica_not_redone", extra={"repository": key.repository, "error": str(damage)})
+        self.lost.add(key)
+
     def _write(self, key: ReplicaKey, files: Files) -> None:
         top = self._layout.repository(key)
         try:
@@ -165,8 +170,7 @@ class DeferredFiles:
             except OSError:  # perhaps only something left over in the way
                 redo_files(top, files)
         except Corrupt as error:
-            log.warning("replica_not_redone", extra={"repository": key.repository, "error": str(error)})
-            self.lost.add(key)
+            self.give_up(key, error)
 
     def _joined(self, key: ReplicaKey, files: Files) -> Files:
         """Where its entry fails and holds all the same, a start puts the new files in the place of the others."""

@@ -43,6 +43,12 @@ class Change:
     offset: int = 0
 
 
+class NotTaken(OSError):
+    """The disk did not take something new, which says nothing of what was durable before. The number is the system's: a thin volume
+    whose pool is empty says ENOSPC, and has lost the bytes just as one that says EIO.
+    """
+
+
 Place: TypeAlias = Path | str
 """What every write passes through names its files by texts: to make a `Path` and spell it out costs more than the system call."""
 
@@ -96,22 +102,39 @@ def begin_sync(descriptor: int, path: Place, offset: int, size: int) -> None:
 
 
 def sync(descriptor: int, path: Place) -> None:
-    """Make a file's bytes, or the names in a directory, durable."""
-    with _seen("sync", path, descriptor=descriptor):
+    """Make a file's bytes, or the names in a directory, durable.
+
+    After `NotTaken` the file shows bytes that the disk lacks, and a second sync succeeds: the caller takes them back.
+    """
+    with telling_not_taken(path), _seen("sync", path, descriptor=descriptor):
         os.fsync(descriptor)
 
 
 def sync_bytes(descriptor: int, path: Place) -> None:
     """Make a file's bytes and length durable, not its times: where it was only overwritten, the file system has nothing to note."""
-    with _seen("sync", path, descriptor=descriptor):
+    with telling_not_taken(path), _seen("sync", path, descriptor=descriptor):
         os.fdatasync(descriptor)
 
 
 def sync_all(descriptor: int, path: Place) -> None:
     """Make everything durable on the file system that has this file."""
-    with _seen("sync_all", path, descriptor=descriptor):
+    with telling_not_taken(path), _seen("sync_all", path, descriptor=descriptor):
         if _syncfs(descriptor):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), os.fspath(path))
+
+
+class telling_not_taken:  # noqa: N801 - used as a function is, for each sync
+    """Raise `NotTaken` in the place of any error of the system."""
+
+    def __init__(self, path: Place) -> None:
+        self._path = path
+
+    def __enter__(self) -> None:
+        return
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        if isinstance(error, OSError):
+            raise NotTaken(error.errno, error.strerror, os.fspath(self._path)) from error
 
 
 def rename(source: Place, target: Place) -> None:

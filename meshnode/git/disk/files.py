@@ -19,7 +19,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
-from meshnode.base.errors import FILE_FAILED, NO_SPACE, Corrupt, Fact, MeshError, Overloaded
+from meshnode.base.errors import FILE_FAILED, NO_SPACE, NOT_TAKEN, Corrupt, Fact, Hindered, MeshError, Overloaded
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.threads import in_thread
@@ -43,7 +43,7 @@ def disk_full(**fields: Fact) -> Overloaded:
 
 
 class disk_errors:  # noqa: N801 - used as a function is, six times for a write
-    """Turn the system's errors into this project's: full, damaged, anything else."""
+    """Turn the system's errors into this project's: full, a write that was not taken, damaged, anything else."""
 
     def __enter__(self) -> None:
         return
@@ -56,6 +56,8 @@ class disk_errors:  # noqa: N801 - used as a function is, six times for a write
 def _translated(error: OSError) -> MeshError:
     if error.errno in _FULL:
         return disk_full()
+    if isinstance(error, durable.NotTaken):
+        return Hindered(NOT_TAKEN, cause=error.strerror)
     kind = Corrupt if error.errno == errno.EIO else MeshError
     return kind(FILE_FAILED, cause=error.strerror, path=str(error.filename or ""))
 

@@ -9,6 +9,7 @@ import asyncio
 import errno
 import os
 import tempfile
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final
@@ -23,7 +24,9 @@ BROKEN: Final = frozenset({errno.EIO, errno.EROFS})
 class Pulse:
     """One beat at a time."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, failure: Callable[[], OSError | None] = lambda: None) -> None:
+        """`failure` tells of other files that the disk did not take, until they were written anew."""
+        self._failure = failure
         self._directory = directory
         self._threads = Threads("pulse")
         self._file: IO[bytes] | None = None
@@ -40,8 +43,10 @@ class Pulse:
             os.fdatasync(self._file.fileno())
         except OSError as error:
             self._close()  # a file system that is mended may want nothing of its old files
-            return os.strerror(error.errno) if error.errno in BROKEN else ""
-        return ""
+            if error.errno in BROKEN:
+                return os.strerror(error.errno)
+        failure = self._failure()
+        return "" if failure is None else f"files could not be synced: {failure.strerror}"
 
     def _close(self) -> None:
         file, self._file = self._file, None

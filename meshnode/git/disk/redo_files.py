@@ -13,7 +13,7 @@ from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import add_synced_directory, write_new
+from meshnode.git.disk.files import add_synced_directory, sync_file, write_new
 from meshnode.git.disk.redo_entries import Files, FileState
 from meshnode.presence import is_directory, is_file, is_link, is_there, paths_in
 
@@ -57,8 +57,11 @@ def write_replica(top: Path, files: Files) -> None:
     _replace(top, f"{top}/{STATE}", files[STATE].data or b"")
 
 
-def redo_files(top: Path, files: Files) -> None:
+def redo_files(top: Path, files: Files, *, is_anew: bool = False) -> None:
     """`write_files` where anything may have become of them: write those that are not as they are to be.
+
+    `is_anew`: write all, whatever they seem to hold, and sync each before it gets its name. A file that some process has mapped keeps
+    showing bytes that the disk did not take.
 
     Raises:
         Corrupt: it is not the replica that they were said of, and nothing was changed; or it is so damaged that they never
@@ -66,16 +69,16 @@ def redo_files(top: Path, files: Files) -> None:
         OSError: for a reason that may pass; some may have been written.
     """
     try:
-        _redo_files(top, files)
+        _redo_files(top, files, is_anew=is_anew)
     except OSError as error:
-        if error.errno not in _DAMAGE:
+        if error.errno not in _DAMAGE or isinstance(error, durable.NotTaken):
             raise
         raise Corrupt(
             "a file cannot be made what the log says", cause=error.strerror, path=str(error.filename or "")
         ) from error
 
 
-def _redo_files(top: Path, files: Files) -> None:
+def _redo_files(top: Path, files: Files, *, is_anew: bool) -> None:
     if STATE in files:
         add_synced_directory(top.parent)
     elif not is_directory(top):
@@ -83,7 +86,7 @@ def _redo_files(top: Path, files: Files) -> None:
     for one in files.values():
         if one.offset and (not is_there(top / one.name) or (top / one.name).stat().st_size < one.offset):
             raise Corrupt("the replica is older than what the log goes on from")
-    wrong = [one for one in files.values() if not _is_so(top / one.name, one)]
+    wrong = [one for one in files.values() if is_anew or not _is_so(top / one.name, one)]
     for one in sorted(wrong, key=lambda one: one.name == STATE):
         if one.data is not None:
             durable.make_directory(top / "mesh")
@@ -91,7 +94,10 @@ def _redo_files(top: Path, files: Files) -> None:
             durable.unlink(top / _TEMPORARY, is_missing_fine=True)  # that of a pack cannot be written to
         if not one.name.endswith("/") and is_directory(top / one.name):
             _remove_empty(top / one.name)
-        write_files(top, {one.name: one}, {})
+        if is_anew and one.data is not None and not one.name.endswith("/"):
+            _replace_synced(top, one.name, one.data, one.offset)
+        else:
+            write_files(top, {one.name: one}, {})
 
 
 def _remove_empty(directory: Path) -> None:
@@ -117,6 +123,16 @@ def _replace(top: Path, path: str, data: bytes) -> None:
     temporary = f"{top}/{_TEMPORARY}"
     write_new(temporary, data, _mode_of(path))
     durable.rename(temporary, path)
+
+
+def _replace_synced(top: Path, name: str, data: bytes, offset: int) -> None:
+    """Put a new file in the place of one whose first `offset` bytes are sound."""
+    if offset:
+        with (top / name).open("rb") as file:
+            data = file.read(offset) + data
+    write_new(top / _TEMPORARY, data, _mode_of(name))
+    sync_file(top / _TEMPORARY)
+    durable.rename(top / _TEMPORARY, top / name)
 
 
 def _write_end(path: str, data: bytes, offset: int) -> None:

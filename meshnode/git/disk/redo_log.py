@@ -5,6 +5,7 @@
     defer       for a replica that is written all the time: the log, synced with the next step; its files follow behind that sync,
                 when somebody wants them or with the checkpoint
     checkpoint  later entries go to a new file --> all that the others name is written and synced --> they go
+    mend        a checkpoint after a sync of files has failed: all that the log says is written anew, each file with a sync of its own
     start       what the log says and the files do not is written --> checkpoint
 
 Rule: before a replica is changed in any other way, it is *released*: what the log names of it is written and synced, and an entry
@@ -14,6 +15,7 @@ Who promises, writes, exchanges or releases holds the replica's lock. Source: do
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import threading
@@ -51,7 +53,7 @@ class RedoLog:
         self.is_allowed: Callable[[], bool] = lambda: False
         """Whether no older program, which would not read the log, may come to the directory."""
         self.syncs: Final = FileSyncs(layout)
-        """After its `failure` the log stays for the next start, and takes no more steps."""
+        """After its `failure` the log takes no steps, and no replica is released, until a checkpoint has mended the files."""
         self._segments = Segments(layout.redo)
         self.deferred: Final = DeferredFiles(layout, self._segments, join)
         """Objects, references and history of a replica that is in here must not be read before `write_deferred`."""
@@ -157,7 +159,8 @@ class RedoLog:
         self.redo(key)
         self.syncs.sync([(key, self._segments.names_of(key))])
         try:
-            self._segments.void(key)
+            with self.deferred.writing(key):  # or `_mend` could go on behind it
+                self._segments.void(key)
         except OSError:
             self.checkpoint()  # which needs no room for the log: a full disk must not keep anybody from deleting
 
@@ -187,7 +190,7 @@ class RedoLog:
         self.syncs.open()
         self._unwritten = fold_entries(read_entries(self._layout.redo))
         self._begun = set(self._unwritten)
-        self._segments.adopt({key: set(files) for key, files in self._unwritten.items()})
+        self._segments.adopt(self._unwritten)
         with suppress(OSError):  # a process that was killed leaves entries in memory alone
             sync_names(self._layout.redo, os.listdir(self._layout.redo))
         with suppress(OSError):  # told by the next checkpoint, and to whoever wants a replica that is unwritten
@@ -208,6 +211,9 @@ class RedoLog:
 
     def _remove_closed(self, *, may_join: bool) -> None:
         with self._checkpointing:
+            if self.syncs.failure is not None:
+                self._mend()
+                return
             closed, named = self._segments.closed()
             hindrance = None
             for key, _ in named:
@@ -224,6 +230,29 @@ class RedoLog:
                 self._segments.sync_lazy(but=closed)  # what these promised may be nowhere else
             self.syncs.sync(named)
             self._segments.remove(closed)
+
+    def _mend(self) -> None:
+        """Write anew all that the log says, and remove its entries. Raises Corrupt too: the log cannot be read back."""
+        self.syncs.pass_over_errors()
+        self._segments.close()
+        closed, named = self._segments.closed()
+        for key, files in fold_entries(entry for segment in closed for entry in segment.read_acted_on()).items():
+            self.redo(key, may_join=False)
+            with self.deferred.writing(key), self._lock_of(key):
+                if self._segments.holds_beyond(key, closed):
+                    raise OSError(errno.EAGAIN, "a replica has changed meanwhile")
+                if self.holds(key):
+                    self._write_anew(key, files)
+        self._segments.sync_lazy(but=closed)
+        self.syncs.end_failure(named)
+        self._segments.remove(closed)
+        log.warning("checkpoint_works_again", extra={"replicas": len({key for key, _ in named})})
+
+    def _write_anew(self, key: ReplicaKey, files: Files) -> None:
+        try:
+            redo_files(self._layout.repository(key), files, is_anew=True)
+        except Corrupt as error:
+            self.deferred.give_up(key, error)
 
     # ------------------------------------------------------------ inside
 

@@ -13,7 +13,8 @@ import os
 import re
 import secrets
 import threading
-from collections.abc import Container, Iterator, Sequence
+from collections import deque
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,7 +24,7 @@ from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import sync_directory
-from meshnode.git.disk.redo_entries import Entry, FileState, format_entry, parse_entries
+from meshnode.git.disk.redo_entries import Entry, Files, FileState, format_entry, parse_entries
 from meshnode.presence import paths_in
 
 _NAME: Final = re.compile(r"\d{12}-[0-9a-f]{32}")
@@ -47,10 +48,21 @@ class Segment:
     """How many that it has entries of are not at their end."""
     names: dict[ReplicaKey, set[str]] = field(default_factory=dict)
     """The files that its entries name, unless those are void."""
+    unsynced: deque[tuple[int, Entry]] = field(default_factory=deque)
+    """Entries that were acted on and may be nowhere else, each with where it ends."""
     syncing: threading.Lock = field(default_factory=threading.Lock)
 
     def __post_init__(self) -> None:
         self.name = self.path.name
+
+    def read_acted_on(self) -> Iterator[Entry]:
+        """The entries that were acted on, oldest first, once all steps have ended. Raises Corrupt, OSError."""
+        with self.syncing:
+            synced = self.synced
+            unsynced = [entry for end, entry in self.unsynced if end > synced]
+        if synced:
+            yield from parse_entries(self.path.read_bytes()[:synced].ljust(synced, b"\0"), self.name, is_whole=True)
+        yield from unsynced
 
 
 @struct()
@@ -87,9 +99,12 @@ class Segments:
         self._lock = threading.Lock()
         self._step_ended = threading.Condition(self._lock)
 
-    def adopt(self, names: dict[ReplicaKey, set[str]]) -> None:
-        """Take over the files of the run before, whose entries name these."""
+    def adopt(self, said: Mapping[ReplicaKey, Files]) -> None:
+        """Take over the files of the run before, whose entries have said this."""
+        names = {key: set(files) for key, files in said.items()}
         self._all = tuple(Segment(path, names=dict(names)) for path in _files_in(self._directory))
+        for last in self._all[-1:]:  # which goes last
+            last.unsynced.extend((1, (key, [*files.values()])) for key, files in said.items())
 
     def size_bytes(self) -> int:
         """What this run has appended and not removed."""
@@ -108,6 +123,10 @@ class Segments:
     def holds(self, key: ReplicaKey | None) -> bool:
         """Whether there are entries of a replica that are not void; of None: any file at all."""
         return any(key is None or key in segment.names for segment in self._all)
+
+    def holds_beyond(self, key: ReplicaKey, closed: Container[Segment]) -> bool:
+        """Whether other files than these have entries of a replica."""
+        return any(key in segment.names for segment in self._all if segment not in closed)
 
     def has_name(self, key: ReplicaKey, name: str) -> bool:
         """Whether one of those entries names this file."""
@@ -133,9 +152,12 @@ class Segments:
                 durable.write(segment.descriptor, segment.path, entry, segment.end)
             except OSError:
                 self._current = None  # nothing is read behind half an entry
-                raise
+                with durable.telling_not_taken(segment.path):
+                    raise
             end = segment.end = segment.end + len(entry)
-            segment.owed = end if is_lazy else segment.owed
+            if is_lazy:
+                segment.owed = end
+                segment.unsynced.append((end, (key, files)))
             self._size_bytes += len(entry)
             if files:
                 segment.names.setdefault(key, set()).update([one.name for one in files])
@@ -205,7 +227,7 @@ class Segments:
             if segment.synced >= end:
                 return
             if segment.has_failed:
-                raise OSError(errno.EIO, os.strerror(errno.EIO), str(segment.path))
+                raise durable.NotTaken(errno.EIO, os.strerror(errno.EIO), str(segment.path))
             written = segment.end
             try:
                 durable.sync_bytes(segment.descriptor, segment.path)
@@ -213,6 +235,8 @@ class Segments:
                 segment.has_failed = self._has_failed = True
                 raise
             segment.synced = written
+            while segment.unsynced and segment.unsynced[0][0] <= written:
+                segment.unsynced.popleft()
 
     def sync_lazy(self, *, but: Container[Segment] = ()) -> None:
         """Make all entries durable that were acted on. Raises as `sync`."""

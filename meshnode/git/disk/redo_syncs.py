@@ -1,12 +1,11 @@
 """Makes the files durable that the redo log names: a few one by one, many by one sync of their file system, or else in several threads.
 
-Rule: the system tells only once of bytes that a disk did not take, so after such an error no later sync is believed.
+Rule: the system tells only once of bytes that a disk did not take, so after such an error no sync is believed until all files were written anew.
 Source: fsync(2), syncfs(2), proc_pid_mountinfo(5).
 """
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 import threading
@@ -76,17 +75,25 @@ class FileSyncs:
             for path in sorted(ways, reverse=True):
                 sync_directory(path)
 
+    def pass_over_errors(self) -> None:
+        """Have the file system forget what has failed so far. All that was logged until now must be written anew."""
+        if self._file_system >= 0:
+            with self._syncing_all, suppress(OSError):
+                durable.sync_all(self._file_system, self._layout.redo)
+
+    def end_failure(self, named: Named) -> None:
+        """Make the names of files durable that were written anew, and believe in syncs again."""
+        sync_names_together([(self._layout.repository(key), names) for key, names in named])
+        self.failure = None
+
     @contextmanager
     def _noting_failure(self) -> Iterator[None]:
-        if self.failure is not None:
-            raise OSError(
-                errno.EAGAIN, f"files could not be synced ({self.failure}); check the disk, and restart this node"
-            )
+        if (failure := self.failure) is not None:
+            raise durable.NotTaken(failure.errno, failure.strerror, failure.filename)
         try:
             yield
-        except OSError as error:
-            if error.errno == errno.EIO:
-                self.failure = error
+        except durable.NotTaken as error:
+            self.failure = error
             raise
 
 
@@ -123,7 +130,7 @@ def _sync_together(paths: Sequence[str]) -> None:
     for helper in helpers:
         helper.join()
     if errors:
-        raise max(errors, key=lambda error: getattr(error, "errno", 0) == errno.EIO)  # that is told only once
+        raise max(errors, key=lambda error: isinstance(error, durable.NotTaken))  # that is told only once
 
 
 def _paths_of(top: Path, names: Iterable[str]) -> tuple[list[str], list[str]]:

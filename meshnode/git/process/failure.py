@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import Corrupt, Hindered, InvalidRequest, MeshError, TooLarge
+from meshnode.base.errors import NOT_TAKEN, Corrupt, Hindered, InvalidRequest, MeshError, TooLarge
 
 COMPLAINT_CHARS_MAX: Final = 500
 """How much of git's last output travels with an error."""
@@ -59,6 +59,7 @@ _LACK = re.compile(
     re.MULTILINE,
 )
 """Not a wish for a gigabyte or more: that may be a size that is damaged, or made up."""
+_UNSYNCED = re.compile(r"^fatal: fsync error on '.*': (Input/output error)$", re.MULTILINE)
 _NO_MEMORY = re.compile(r"^(?:fatal|error): .*(?:[Oo]ut of memory|Cannot allocate memory)", re.MULTILINE)
 
 
@@ -82,6 +83,8 @@ def hindrance_of(command: str, returncode: int, stderr: str) -> Hindered | None:
         return Hindered("git was killed, as when a node runs out of memory; try again", command=command, signal=number)
     if lack := _LACK.search(stderr):
         return Hindered("git met a limit of the node's machine; try again", command=command, cause=lack[1])
+    if unsynced := _UNSYNCED.search(stderr):
+        return Hindered(NOT_TAKEN, command=command, cause=unsynced[1])
     return None
 
 

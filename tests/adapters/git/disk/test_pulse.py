@@ -34,3 +34,9 @@ async def test_only_what_fails_every_write_is_told_and_only_while_it_lasts(
         patch.setattr(os, "fdatasync", fail)
         assert await pulse.beat() == told
     assert await pulse.beat() == ""
+
+
+async def test_files_that_are_yet_to_be_written_anew_are_told_though_the_beat_is_taken(tmp_path: Path) -> None:
+    failures = [None, OSError(errno.ENOSPC, "No space left on device")]
+    pulse = Pulse(tmp_path, failures.pop)
+    assert [await pulse.beat() for _ in range(2)] == ["files could not be synced: No space left on device", ""]

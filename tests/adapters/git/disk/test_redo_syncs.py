@@ -94,7 +94,7 @@ def test_of_errors_that_come_together_the_one_of_the_disk_is_told(tmp_path: Path
 
     def on_sync(path: Path) -> None:
         together.wait()
-        raise OSError(errno.EIO if path.name == "7" else errno.EMFILE, "planted")
+        raise OSError(errno.EIO, "planted") if path.name == "7" else MemoryError
 
     with pytest.raises(OSError, match="planted") as caught:
         sync_two_replicas(tmp_path, on_sync)

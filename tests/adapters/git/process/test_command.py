@@ -133,6 +133,13 @@ def test_memory_that_git_does_not_get_is_the_machines_fault_unless_it_is_absurdl
     assert (hindrance_of("fsck", 128, f"fatal: {words}\n") is not None) == is_lack
 
 
+def test_a_pack_that_git_could_not_sync_is_neither_the_pushers_fault_nor_damage() -> None:
+    error = hindrance_of("index-pack", 128, "fatal: fsync error on '/data/pack/tmp_pack_a': Input/output error\n")
+    assert (
+        str(error) == "the node's disk did not take a write; try again (command=index-pack, cause=Input/output error)"
+    )
+
+
 @pytest.mark.parametrize(
     "script",
     [

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from meshnode.base.errors import Corrupt, Overloaded, ReplicaBehind
+from meshnode.base.errors import Corrupt, Hindered, Overloaded, ReplicaBehind
 from meshnode.base.ids import Generation, RoundId
 from meshnode.base.waits import note_left_alone
 from meshnode.config import OperationSettings, PushSettings
@@ -81,7 +81,7 @@ async def test_an_apply_whose_entry_the_disk_did_not_take_is_made_durable_in_the
 ) -> None:
     (log,) = busy.log()
     busy.refuse = failing(errno.EIO, {"sync"}, log.name)
-    with pytest.raises(Corrupt):
+    with pytest.raises(Hindered):
         await busy.vote()
     assert not busy.replicas.redo.is_open(), "a later entry would go on from one that may be lost"
     await busy.push()

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from meshnode.base.errors import Corrupt, MeshError, Overloaded
+from meshnode.base.errors import Corrupt, Hindered, MeshError, Overloaded
 from meshnode.base.ids import HEAD, RepositoryId, symbolic
 from meshnode.config import ReplicationSettings
 from meshnode.core.round import ReplicaKey, Round, WriteKind
@@ -332,7 +332,8 @@ async def test_to_drop_a_round_that_was_never_kept_costs_no_sync(node: Node) -> 
 
 
 @pytest.mark.parametrize(
-    ("number", "kind", "error"), [(errno.ENOSPC, "write", Overloaded), (errno.EIO, "sync", Corrupt)]
+    ("number", "kind", "error"),
+    [(errno.ENOSPC, "write", Overloaded), (errno.EIO, "write", Hindered), (errno.EIO, "sync", Hindered)],
 )
 async def test_a_log_that_takes_no_entry_gives_no_vote_and_goes_on_in_another_file(node: Node, number, kind, error):
     await node.push()
@@ -397,21 +398,6 @@ async def test_a_replica_can_be_dropped_where_the_log_has_no_room_to_say_so(node
     assert await node.store.drop(KEY)
     node.start()
     assert await node.store.list_replicas() == []
-
-
-async def test_after_a_sync_that_failed_the_log_stays_for_the_next_start(node: Node, caplog) -> None:
-    await node.push()
-    node.refuse = failing(errno.EIO, {"sync"}, "repositories/")
-    await node.replicas.checkpoint()
-    node.refuse = lambda _: 0
-    await node.replicas.checkpoint()
-    assert [record.message for record in caplog.records] == ["checkpoint_failed"] * 2
-    with pytest.raises(MeshError, match="check the disk, and restart this node"):
-        await node.vote()
-    (node.path / MAIN).write_bytes(b"")  # what the disk had not taken
-    node.start()
-    assert node.log() == []
-    await node.check(1)
 
 
 async def test_a_lock_of_somebody_elses_keeps_a_round_out_of_the_log(node: Node) -> None:
