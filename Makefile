@@ -133,6 +133,7 @@ proof: test-setup $(VENV)/stamp-fuzz  ## for a night: what make test has no time
 	@export TEST_BUDGET=inf; status=0; set -x; \
 	$(PYTEST) -n 2 tests/crash tests/sim/test_seeds.py tests/e2e/test_spawn.py || status=1; \
 	for error in ENOMEM EACCES ENOSPC EIO; do $(PY) -m tests.crash.errors --error $$error || status=1; done; \
+	for error in ENOSPC EIO; do $(PY) -m tests.crash.failed_syncs --error $$error || status=1; done; \
 	$(PYTEST) -m proof tests/e2e tests/sim || status=1; \
 	$(MAKE) --no-print-directory test-git || status=1; \
 	$(PY) -m tests.sim.run --start 1000 --runs 100000 || status=1; \

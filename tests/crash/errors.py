@@ -22,7 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from meshnode.base.errors import MeshError
 from tests.crash.accesses import Accesses
@@ -44,7 +44,12 @@ Life = Callable[[Accesses], Awaitable[tuple[Ledger, list[str]]]]
 """Gives what the world knows at its end, and what was wrong meanwhile."""
 
 
-async def _work(stage: Stage, accesses: Accesses) -> tuple[Ledger, list[str]]:
+class Fault(Protocol):
+    def end(self) -> None:
+        """The disk is well again."""
+
+
+async def work_through(stage: Stage, accesses: Fault) -> tuple[Ledger, list[str]]:
     """The scenario up to its first error; then the same stores go on, with what they have in memory."""
     ledger, site = stage.ledger.copy(), None
     with suppress(MeshError, OSError, AssertionError):  # scenarios also call below the ports, and expect success
@@ -53,6 +58,8 @@ async def _work(stage: Stage, accesses: Accesses) -> tuple[Ledger, list[str]]:
     accesses.end()
     if site is None:
         return ledger, []
+    if site.stores.replicas.redo.syncs.failure is not None:
+        await site.stores.replicas.checkpoint()  # as a node's next one would
     site.ledger = _with_votes_counted(ledger)
     return site.ledger, await _recover(stage, site, accesses)
 
@@ -66,7 +73,7 @@ async def _start(stage: Stage, ledger: Ledger, accesses: Accesses) -> tuple[Ledg
     return ledger, [problem for problem in problems if TAKEN_OUT not in problem]
 
 
-async def _recover(stage: Stage, site: Site, accesses: Accesses) -> list[str]:
+async def _recover(stage: Stage, site: Site, accesses: Fault) -> list[str]:
     async with started(site) as node:
         accesses.end()
         problems = await verify_start(site, stage.scenario, node)
@@ -82,7 +89,7 @@ def _with_votes_counted(ledger: Ledger) -> Ledger:
 
 def _lives(stage: Stage, dead: Path) -> Iterator[tuple[str, Callable[[], None], Life]]:
     """What each is called, and what makes the directory that it begins with."""
-    yield "at work", stage.renew, partial(_work, stage)
+    yield "at work", stage.renew, partial(work_through, stage)
     changes, mode = len(stage.survey().changes), CUTS[0] if stage.scenario.is_logged else BEFORE
     for number in sorted({1 + changes * part // (DEATHS + 1) for part in range(1, DEATHS + 1)}):
         ledger = stage.die(number, mode)

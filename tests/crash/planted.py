@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ from meshnode.git.disk import redo_log, redo_syncs
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.disk.redo_segments import Segments
+from meshnode.git.disk.redo_syncs import FileSyncs
 from meshnode.git.replica import round_steps, store
 from meshnode.git.replica.journal import JournalRecord, drop_record, move_pack, pack_id_of, take_pack, write_record
 from meshnode.git.replica.round_steps import RoundSteps
@@ -134,6 +136,11 @@ def a_joined_pack_that_is_not_logged() -> None:
     _put(Segments, enter=unless_joined)
 
 
+def a_second_sync_that_is_believed() -> None:
+    """A sync of files fails, and the next checkpoint only syncs them again."""
+    _put(FileSyncs, _noting_failure=lambda _: nullcontext())
+
+
 def a_start_that_redoes_nothing() -> None:
     """The log is emptied unread."""
     _put(redo_log, redo_files=lambda *_: None)
@@ -173,6 +180,10 @@ PLANTED: Final[dict[str, Callable[[], None]]] = {
         a_joined_pack_that_is_not_logged,
     )
 }
+PLANTED_FOR_ERRORS: Final[dict[str, Callable[[], None]]] = {
+    "a-second-sync-that-is-believed": a_second_sync_that_is_believed
+}
+"""They show only where a sync fails."""
 PLANTED_IN_START: Final[dict[str, Callable[[], None]]] = {
     one.__name__.replace("_", "-"): one
     for one in (a_start_that_tidies_nothing, locks_that_stay, a_start_that_redoes_nothing)

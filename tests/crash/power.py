@@ -57,7 +57,7 @@ class PowerCut:
                 self._moves.append((source, self._inode(change.target.parent), change.target.name, moved))
         elif change.kind == "sync":
             inode = self._inode(Path(f"/proc/self/fd/{change.descriptor}"))
-            self._synced[inode] = self._now(inode)
+            self._synced[inode] = self._taken(inode)
             self._moves = [move for move in self._moves if move[1] != inode]
         elif change.kind == "sync_all":
             self._sync_all()
@@ -73,7 +73,11 @@ class PowerCut:
     def _sync_all(self) -> None:
         self._moves.clear()
         for path in (self._root, *self._root.rglob("*")):
-            self._synced[self._inode(path)] = self._now(self._inode(path))
+            self._synced[self._inode(path)] = self._taken(self._inode(path))
+
+    def _taken(self, inode: int) -> Kept:
+        """What the disk has after a sync."""
+        return self._now(inode)
 
     def _inode(self, path: Path) -> int:
         inode = path.stat().st_ino

@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from tests.budget import share_s
-from tests.crash import errors
+from tests.crash import errors, failed_syncs
 from tests.crash import run as crash_run
 from tests.crash.planted import PLANTED, PLANTED_IN_START
 from tests.crash.scenarios import SCENARIOS
@@ -18,7 +18,7 @@ SHARE_S = 3
 """For one scenario, beside the quarter of its deaths that is always died; the longest takes a minute of a quiet core."""
 ENDS_S = 1_500.0
 
-import_before_forks(crash_run.__name__, errors.__name__)
+import_before_forks(crash_run.__name__, errors.__name__, failed_syncs.__name__)
 
 CAUGHT = {
     "vote-before-the-record": ("push", "what it had voted for is lost"),
@@ -68,3 +68,19 @@ def test_a_log_or_journal_that_cannot_be_read_is_not_taken_for_an_empty_one(erro
     only = r"^(stat|list) /(redo|\S+/journal)/? |^stat /repositories/~/~ redo_files"
     done = run_fork(errors.main, ["logged-pushes", "--error", error, "--only", only], os.environ, ENDS_S)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize(
+    ("name", "error"),
+    [("logged-turns", "ENOSPC"), ("logged-lazily", "EIO"), ("logged-create", "EIO"), ("push-at-participant", "EIO"),
+     ("many-references", "ENOSPC"), ("delete", "EIO")],
+)  # fmt: skip
+def test_whatever_sync_fails_a_later_power_cut_takes_nothing_that_was_promised(name: str, error: str) -> None:
+    done = run_fork(failed_syncs.main, [name, "--error", error], os.environ, ENDS_S)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_second_sync_that_is_believed_is_caught() -> None:
+    arguments = ["logged-turns", "--planted", "a-second-sync-that-is-believed"]
+    done = run_fork(failed_syncs.main, arguments, os.environ, ENDS_S)
+    assert "after a power cut: aaaa: the node takes itself out" in done.stdout, done.stdout + done.stderr
