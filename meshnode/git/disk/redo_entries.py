@@ -17,7 +17,6 @@ from typing import Final
 
 from isal.isal_zlib import crc32
 
-from meshnode.base.errors import Corrupt
 from meshnode.base.ids import parse_partition_id, parse_repository_id
 from meshnode.base.structs import struct
 from meshnode.core.decoding import Fields, decode
@@ -63,25 +62,20 @@ def format_entry(key: ReplicaKey, files: Sequence[FileState], log_name: str, nam
     return _HEADER.pack(len(body), crc32(body, crc32(log_name.encode()))) + body
 
 
-def parse_entries(data: bytes, log_name: str, *, is_whole: bool = False) -> Iterator[Entry]:
-    """The whole entries that a file of the log begins with.
-
-    Raises Corrupt: one holds, and was not written by this program; or something follows them where it `is_whole`.
-    """
+def parse_entries(data: bytes, log_name: str) -> Iterator[Entry]:
+    """The whole entries that a file of the log begins with. Raises Corrupt: one holds, and was not written by this program."""
     at = 0
     earlier: dict[tuple[ReplicaKey, str], bytes] = {}
     while at + _HEADER.size <= len(data):
         length, checksum = _HEADER.unpack_from(data, at)
         body = data[at + _HEADER.size : at + _HEADER.size + length]
         if not length or len(body) != length or crc32(body, crc32(log_name.encode())) != checksum:
-            break
+            return
         told, _, contents = body.partition(b"\n")
         key, files = decode(told, "entry of the redo log", partial(_entry, contents, earlier))
         earlier.update({(key, one.name): one.data for one in files if one.data is not None})
         yield key, files
         at += _HEADER.size + length
-    if is_whole and at < len(data):
-        raise Corrupt("the redo log has lost entries that were synced; check the disk, and restart this node")
 
 
 def fold_entries(entries: Iterable[Entry]) -> dict[ReplicaKey, Files]:

@@ -36,7 +36,7 @@ from meshnode.git.disk.redo_syncs import FileSyncs, sync_names
 log = logging.getLogger("meshnode.git")
 
 BYTES_MAX: Final = 64 << 20
-"""Where checkpoints fall so far behind, steps sync their own files. It bounds what is unwritten in memory, and what a start reads."""
+"""Where checkpoints fall so far behind, steps sync their own files. It bounds the entries in memory, and what a start reads."""
 _LOCKS: Final = 64
 
 Halves = Generator[None, None, None]
@@ -232,11 +232,11 @@ class RedoLog:
             self._segments.remove(closed)
 
     def _mend(self) -> None:
-        """Write anew all that the log says, and remove its entries. Raises Corrupt too: the log cannot be read back."""
+        """Write anew all that the log says, and remove its entries."""
         self.syncs.pass_over_errors()
         self._segments.close()
         closed, named = self._segments.closed()
-        for key, files in fold_entries(entry for segment in closed for entry in segment.read_acted_on()).items():
+        for key, files in fold_entries(entry for segment in closed for entry in segment.acted_on()).items():
             self.redo(key, may_join=False)
             with self.deferred.writing(key), self._lock_of(key):
                 if self._segments.holds_beyond(key, closed):

@@ -13,7 +13,6 @@ import os
 import re
 import secrets
 import threading
-from collections import deque
 from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -48,21 +47,16 @@ class Segment:
     """How many that it has entries of are not at their end."""
     names: dict[ReplicaKey, set[str]] = field(default_factory=dict)
     """The files that its entries name, unless those are void."""
-    unsynced: deque[tuple[int, Entry]] = field(default_factory=deque)
-    """Entries that were acted on and may be nowhere else, each with where it ends."""
+    entries: list[tuple[Entry, int]] = field(default_factory=list)
+    """Each with how far the file must be synced before it is acted on. After a sync has failed, the file may not be readable."""
     syncing: threading.Lock = field(default_factory=threading.Lock)
 
     def __post_init__(self) -> None:
         self.name = self.path.name
 
-    def read_acted_on(self) -> Iterator[Entry]:
-        """The entries that were acted on, oldest first, once all steps have ended. Raises Corrupt, OSError."""
-        with self.syncing:
-            synced = self.synced
-            unsynced = [entry for end, entry in self.unsynced if end > synced]
-        if synced:
-            yield from parse_entries(self.path.read_bytes()[:synced].ljust(synced, b"\0"), self.name, is_whole=True)
-        yield from unsynced
+    def acted_on(self) -> list[Entry]:
+        """Its entries but those whose sync has failed, oldest first, once all steps have ended."""
+        return [entry for entry, synced_min in self.entries if synced_min <= self.synced]
 
 
 @struct()
@@ -104,7 +98,7 @@ class Segments:
         names = {key: set(files) for key, files in said.items()}
         self._all = tuple(Segment(path, names=dict(names)) for path in _files_in(self._directory))
         for last in self._all[-1:]:  # which goes last
-            last.unsynced.extend((1, (key, [*files.values()])) for key, files in said.items())
+            last.entries = [((key, [*files.values()]), 0) for key, files in said.items()]
 
     def size_bytes(self) -> int:
         """What this run has appended and not removed."""
@@ -155,9 +149,8 @@ class Segments:
                 with durable.telling_not_taken(segment.path):
                     raise
             end = segment.end = segment.end + len(entry)
-            if is_lazy:
-                segment.owed = end
-                segment.unsynced.append((end, (key, files)))
+            segment.owed = end if is_lazy else segment.owed
+            segment.entries.append(((key, files), 0 if is_lazy else end))
             self._size_bytes += len(entry)
             if files:
                 segment.names.setdefault(key, set()).update([one.name for one in files])
@@ -235,8 +228,6 @@ class Segments:
                 segment.has_failed = self._has_failed = True
                 raise
             segment.synced = written
-            while segment.unsynced and segment.unsynced[0][0] <= written:
-                segment.unsynced.popleft()
 
     def sync_lazy(self, *, but: Container[Segment] = ()) -> None:
         """Make all entries durable that were acted on. Raises as `sync`."""

@@ -68,11 +68,10 @@ async def test_files_whose_sync_failed_are_written_anew_and_writes_go_on(
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
-async def test_rounds_that_only_memory_has_are_written_too(busy: Node, is_killed: bool) -> None:
+async def test_deferred_rounds_are_written_too_whatever_has_become_of_the_log(busy: Node, is_killed: bool) -> None:
     (log,) = busy.log()
-    synced = busy.replicas.redo._segments._all[0].synced
     await fail_checkpoint(busy)
-    lose(log, synced)
+    lose(log)
     lose(busy.path / MAIN)
     await busy.replicas.checkpoint()
     assert busy.log() == []
@@ -108,17 +107,14 @@ async def test_while_the_disk_takes_nothing_no_file_is_replaced_and_the_log_stay
     await node.check(1)
 
 
-async def test_a_log_that_has_lost_what_was_synced_puts_nothing_older_in_place(node: Node, caplog) -> None:
+async def test_what_a_vote_that_failed_was_to_promise_is_not_written(node: Node) -> None:
     await node.push()
-    (log,) = node.log()
-    first = log.stat().st_size
-    await node.push()
+    node.refuse = failing(errno.EIO, SYNCS, "redo/")
+    with pytest.raises(Hindered):
+        await node.vote()
     await fail_checkpoint(node)
-    lose(log, first)
     await node.replicas.checkpoint()
-    assert "check the disk, and restart this node" in caplog.records[-1].error
-    assert (node.path / MAIN).read_text() == f"{node.tip}\n"
-    assert node.log() == [log]
+    await node.check(1)
 
 
 async def test_a_step_that_was_on_its_way_is_not_undone(node: Node) -> None:
