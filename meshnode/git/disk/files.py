@@ -184,6 +184,14 @@ def not_gone(paths: Iterable[str]) -> set[str]:
     return {f"{directory}/{name}" for directory, names in named.items() for name in names}
 
 
+def read_at(descriptor: int, size: int, offset: int) -> bytes:
+    """So many bytes of a file, fewer only at its end. One read stops short of a block that the disk cannot give, and tells no error."""
+    data = os.pread(descriptor, size, offset)
+    while len(data) < size and (more := os.pread(descriptor, size - len(data), offset + len(data))):
+        data += more
+    return data
+
+
 def read_file(path: Place) -> bytes | None:
     """The bytes of a file, None where it does not exist. A short one takes half the system calls of `Path.read_bytes`."""
     try:

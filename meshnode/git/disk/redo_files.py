@@ -8,12 +8,13 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import add_synced_directory, sync_file, write_new
+from meshnode.git.disk.files import add_synced_directory, read_at, sync_file, write_new
 from meshnode.git.disk.redo_entries import Files, FileState
 from meshnode.presence import is_directory, is_file, is_link, is_there, paths_in
 
@@ -115,8 +116,9 @@ def _is_so(path: Path, wanted: FileState) -> bool:
         return wanted.data is None and not is_there(path)
     with path.open("rb") as file:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # memory keeps what the disk has failed to take
-        file.seek(wanted.offset)
-        return file.read(len(wanted.data) + 1) == wanted.data
+        with suppress(OSError):  # the log has what cannot be read
+            return read_at(file.fileno(), len(wanted.data) + 1, wanted.offset) == wanted.data
+    return False
 
 
 def _replace(top: Path, path: str, data: bytes) -> None:

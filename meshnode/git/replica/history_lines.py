@@ -20,6 +20,7 @@ from typing import BinaryIO, Final
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import Generation
 from meshnode.core.round import Round, decode_round, encode_round
+from meshnode.git.disk.files import read_at
 
 _TAIL_BYTES: Final = 16 << 10
 _BUFFER_BYTES: Final = 64 << 10
@@ -152,4 +153,4 @@ def tail_of(descriptor: int) -> tuple[int, bytes | None]:
             return 0, None
         length = min(max(_TAIL_BYTES, len(data)), start)
         start -= length
-        data = os.pread(descriptor, length, start) + data
+        data = read_at(descriptor, length, start) + data

@@ -26,6 +26,7 @@ from meshnode.base.errors import Corrupt, TooLarge
 from meshnode.base.ids import ObjectId
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.file_bytes import Sliceable
+from meshnode.git.disk.files import read_at
 from meshnode.git.replica.pack_deltas import apply_delta
 from meshnode.git.replica.pack_format import SIZE_BITS_MAX
 
@@ -320,7 +321,7 @@ def read_or_map(path: Place) -> mmap.mmap | bytes:
     try:
         size = os.fstat(descriptor).st_size
         if 0 < size <= _READ_BYTES_MAX:
-            return os.read(descriptor, size)
+            return read_at(descriptor, size, 0)
         return mmap.mmap(descriptor, 0, access=mmap.ACCESS_READ)
     finally:
         os.close(descriptor)

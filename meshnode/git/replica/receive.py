@@ -20,7 +20,7 @@ from typing import Final, ParamSpec
 from meshnode.base.errors import Corrupt, Fenced, InvalidRequest, MeshError, pack_too_large
 from meshnode.base.ids import parse_object_id
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import on_disk
+from meshnode.git.disk.files import on_disk, read_at
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.quarantine import Quarantine
 from meshnode.ports import PackFix, WholePack
@@ -248,4 +248,4 @@ def _new_hash(object_format: str) -> hashlib._Hash:
 
 def _hash_file(descriptor: int, end: int, update: Callable[[bytes], None]) -> None:
     for start in range(0, end, _HASH_CHUNK):
-        update(os.pread(descriptor, min(_HASH_CHUNK, end - start), start))
+        update(read_at(descriptor, min(_HASH_CHUNK, end - start), start))

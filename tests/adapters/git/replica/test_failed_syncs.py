@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
 import threading
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -154,4 +156,16 @@ async def test_without_the_log_a_sync_that_fails_is_no_damage_either(node: Node,
         await (node.vote() if round_ is None else node.store.apply(round_))
     node.refuse = lambda _: 0
     await node.apply(round_ or await node.vote())
+    await node.check(2)
+
+
+async def test_a_start_writes_anew_what_the_log_has_and_the_disk_cannot_read(node: Node, monkeypatch) -> None:
+    await node.push()
+    await node.push()
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "pread", Mock(side_effect=OSError(errno.EIO, "Input/output error")))
+        for path in node.path.glob("objects/pack/*"):
+            lose(path)
+        node.start()
+    assert node.log() == []
     await node.check(2)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from dataclasses import replace
 from pathlib import Path
 
@@ -142,6 +144,26 @@ def test_a_damaged_line_is_corrupt(tmp_path: Path) -> None:
     path.write_bytes(data.replace(b"key 3", b"key 9"))
     with pytest.raises(Corrupt, match="damaged line"):
         history.last()
+
+
+def test_a_read_that_stops_at_a_bad_block_is_not_taken_for_the_end_of_a_history(tmp_path: Path, monkeypatch) -> None:
+    path, made, pread = tmp_path / "history", rounds(41), os.pread
+    history = History(path, 100)
+    history.rewrite(made[:-1])
+    bad = (path.stat().st_size - 1) // 4096 * 4096
+
+    def read_as_linux(descriptor: int, size: int, offset: int) -> bytes:
+        if offset >= bad:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return pread(descriptor, min(size, bad - offset), offset)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "pread", read_as_linux)
+        for use in (history.last, history.end, lambda: history.append(made[-1])):
+            with pytest.raises(OSError, match="Input/output error"):
+                use()
+    history.append(made[-1])
+    assert history.after(Generation(0), 99) == made
 
 
 def test_a_gap_in_a_history_is_corrupt(tmp_path: Path) -> None:
