@@ -7,7 +7,7 @@ import math
 
 import pytest
 
-from meshnode.base.errors import PeerUnavailable
+from meshnode.base.errors import Corrupt, PeerUnavailable
 from meshnode.base.ids import NodeId
 from meshnode.config import ReplicationSettings
 from meshnode.core.participant import Position
@@ -128,6 +128,42 @@ def test_a_source_that_goes_away_between_two_pages_leaves_no_shorter_memory(monk
             cluster.replications[node] = Leaving(cluster.replications[node], [], lambda missed: missed)
         assert await fill_anew(cluster, "n3") == await history_at(cluster, "n1")
         assert not errors
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_filled_anew", [False, True])
+@pytest.mark.parametrize(("damaged", "first"), [(["n1"], 1), (["n2"], 1), (["n1", "n2"], 26)])
+def test_a_line_that_no_source_can_read_costs_the_rounds_before_it_and_not_the_copy(
+    monkeypatch, damaged, first, is_filled_anew
+):
+    monkeypatch.setattr(history_pages, "HISTORY_PAGE", PAGE)
+
+    class Rotten(Source):
+        def _check(self, after):
+            if after < 25:
+                raise Corrupt("history has a damaged line")
+
+        async def history(self, key, after):
+            self._check(after)
+            return await self._inner.history(key, after)
+
+        async def missed(self, key, after):
+            self._check(after)
+            return await self._inner.missed(key, after)
+
+    async def story(cluster):
+        await cluster.create("n1", NAME)
+        await flood(cluster, 10)
+        await history_at(cluster, "n3")
+        await cluster.crash("n3")
+        await flood(cluster, 50)
+        for node in damaged:
+            cluster.replications[node] = Rotten(cluster.replications[node], [], lambda missed: missed)
+        if is_filled_anew:
+            cluster.nodes[NodeId("n3")].disk.replicas.clear()
+        await cluster.restart("n3")
+        assert [one.generation for one in await history_at(cluster, "n3")] == [*range(first, 62)]
 
     play(story)
 

@@ -50,7 +50,7 @@ from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.catalog_age import CatalogAge
 from meshnode.engine.replica.repair_sources import RepairSources
 from meshnode.engine.replica.replicas import Replicas, position_of
-from meshnode.engine.replica.sync import NotWholeError, Synchroniser
+from meshnode.engine.replica.sync import DamagedHistory, NeedsFetch, NotWholeError, Synchroniser
 from meshnode.ports import Compare, Put, RepairProgress, ReplicaState, Trouble
 
 log = logging.getLogger("meshnode.engine")
@@ -337,6 +337,7 @@ class Repairer:
             await self._synchroniser.bury(key, record)
             return
         error: MeshError | None = None
+        lacks_only_rounds: list[NodeId] = []
         run = self._synchroniser.run if may_fetch else self._synchroniser.run_without_fetch
         for source in sources:
             try:
@@ -345,12 +346,20 @@ class Repairer:
                 log.info("repair_source_failed", extra={"peer": source, "error": str(failure)})
                 if isinstance(failure, PeerUnavailable):
                     self._membership.suspect(source)
+                if isinstance(failure, DamagedHistory):
+                    lacks_only_rounds.append(source)
                 if error is None or isinstance(error, Corrupt):  # only where each of them is damaged is that said
                     is_damage = isinstance(failure, Corrupt | NotFound)
                     error = Corrupt(failure.message, **failure.fields) if is_damage else failure
             else:
                 return
-        if error is not None:
+        if isinstance(error, Corrupt) and lacks_only_rounds:
+            if not may_fetch:
+                raise NeedsFetch
+            source = lacks_only_rounds[0]
+            log.warning("repair_without_older_rounds", extra={"repository": key.repository, "peer": source})
+            await self._synchroniser.run_past_damage(key, source, state, partial(self._show, key, source))
+        elif error is not None:
             raise error
 
     async def _rejoin(self, key: ReplicaKey, at: RecordAt, state: ReplicaState | None) -> None:

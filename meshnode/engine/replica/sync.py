@@ -13,9 +13,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import aclosing, contextmanager, nullcontext
+from contextlib import aclosing, contextmanager, nullcontext, suppress
 from dataclasses import field, replace
-from functools import partial
 from typing import Final
 
 from meshnode.base.background import in_background
@@ -58,10 +57,16 @@ class _Goal:
     news: Collection[RefValue]
     rounds: Sequence[Round]
     """All rounds between this replica and the goal, where they are known."""
+    skips_damage: bool = False
+    """Whether rounds that the source cannot read count as forgotten, with all before them."""
 
 
 class NotWholeError(Exception):
     """This replica's references lead to objects that are not here: nothing can be built upon it."""
+
+
+class DamagedHistory(Corrupt):
+    """The source cannot read some of the rounds that it remembers. Its objects and references may be sound."""
 
 
 class NeedsFetch(Exception):
@@ -96,6 +101,13 @@ class Synchroniser:
         async with self.pace.turn(key) if state is None else nullcontext():
             await self._full_sync(key, source, on_phase)
 
+    async def run_past_damage(
+        self, key: ReplicaKey, source: NodeId, state: ReplicaState | None, on_phase: Callable[[str], None]
+    ) -> None:
+        """`run` after `DamagedHistory`, where no source is better: the replica remembers only the rounds behind the damage."""
+        async with self.pace.turn(key) if state is None else nullcontext():
+            await self._full_sync(key, source, on_phase, skips_damage=True)
+
     async def run_without_fetch(
         self, key: ReplicaKey, source: NodeId, state: ReplicaState | None, on_phase: Callable[[str], None]
     ) -> None:
@@ -126,7 +138,8 @@ class Synchroniser:
     ) -> MissedRounds | None:
         """The rounds that lead on from where the replica stands; None where the source has none, or they delete it."""
         on_phase("repairing: reading missed writes")
-        missed = await self.peers.missed(source, key, state.generation)
+        with _damage_of_history():
+            missed = await self.peers.missed(source, key, state.generation)
         return missed if _leads_on(position_of(state), missed.rounds) else None
 
     async def _read_on(self, key: ReplicaKey, source: NodeId, first_page: Sequence[Round]) -> list[Round]:
@@ -134,7 +147,8 @@ class Synchroniser:
         rounds = list(first_page)
         while wants_next_page(rounds):
             last = rounds[-1]
-            page = await self.peers.history(source, key, last.generation)
+            with _damage_of_history():
+                page = await self.peers.history(source, key, last.generation)
             if not _leads_on(Position(last.generation, last.round_id), page):
                 break
             rounds += page
@@ -187,7 +201,9 @@ class Synchroniser:
         await self._transfer(key, source, goal, local)
         return True
 
-    async def _full_sync(self, key: ReplicaKey, source: NodeId, on_phase: Callable[[str], None]) -> None:
+    async def _full_sync(
+        self, key: ReplicaKey, source: NodeId, on_phase: Callable[[str], None], *, skips_damage: bool = False
+    ) -> None:
         on_phase("repairing: reading references")
         with self.meter.repair_phase("read"):
             told = await self.peers.snapshot(source, key)
@@ -208,7 +224,9 @@ class Synchroniser:
         )
         here = await self.replicas.disk.store.load(key)
         local = None if here is None or not here.generation else await self._local_snapshot(key)
-        goal = _Goal(replace(state, prepared=()), snapshot.refs, set(snapshot.refs.values()), told.history)
+        goal = _Goal(
+            replace(state, prepared=()), snapshot.refs, set(snapshot.refs.values()), told.history, skips_damage
+        )
         await self._transfer(key, source, goal, local)
 
     async def _local_snapshot(self, key: ReplicaKey) -> RefsSnapshot | None:
@@ -327,7 +345,13 @@ class Synchroniser:
         known = goal.rounds if goal.rounds and goal.rounds[-1].round_id == goal.state.round_id else ()
         if known and await self._remembers_before(key, known[0]):
             return known
-        return await read_kept(position_of(goal.state), known, partial(self.peers.history, source, key), self.settings)
+
+        async def rounds_after(generation: Generation) -> Sequence[Round]:
+            with suppress(DamagedHistory) if goal.skips_damage else nullcontext(), _damage_of_history():
+                return await self.peers.history(source, key, generation)
+            return ()
+
+        return await read_kept(position_of(goal.state), known, rounds_after, self.settings)
 
     async def _remembers_before(self, key: ReplicaKey, next_: Round) -> bool:
         """Whether this replica knows a page of the rounds before one, or all that there were."""
@@ -403,3 +427,11 @@ def _leads_on(position: Position, rounds: Sequence[Round]) -> bool:
 
 def _refs_after_all(refs: Mapping[RefName, RefValue], history: Sequence[Round]) -> Mapping[RefName, RefValue]:
     return refs_after(refs, (edit for step in history for edit in step.edits))
+
+
+@contextmanager
+def _damage_of_history() -> Iterator[None]:
+    try:
+        yield
+    except Corrupt as error:
+        raise DamagedHistory(error.message, **error.fields) from error
