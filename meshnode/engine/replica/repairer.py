@@ -11,7 +11,7 @@ is repaired when: `engine/replica/repair_queue.py`.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -50,7 +50,7 @@ from meshnode.engine.ground.site import Site
 from meshnode.engine.replica.catalog_age import CatalogAge
 from meshnode.engine.replica.repair_sources import RepairSources
 from meshnode.engine.replica.replicas import Replicas, position_of
-from meshnode.engine.replica.sync import DamagedHistory, NeedsFetch, NotWholeError, Synchroniser
+from meshnode.engine.replica.sync import DamagedHistory, NeedsFetch, NotWholeError, Run, Synchroniser
 from meshnode.ports import Compare, Put, RepairProgress, ReplicaState, Trouble
 
 log = logging.getLogger("meshnode.engine")
@@ -336,9 +336,28 @@ class Repairer:
         if record.state is RepositoryState.DELETED:
             await self._synchroniser.bury(key, record)
             return
-        error: MeshError | None = None
-        lacks_only_rounds: list[NodeId] = []
+        lack_only_rounds: list[NodeId] = []
         run = self._synchroniser.run if may_fetch else self._synchroniser.run_without_fetch
+        try:
+            await self._ask_in_turn(key, state, sources, run, lack_only_rounds.append)
+        except Corrupt:
+            if not lack_only_rounds:
+                raise
+            if not may_fetch:
+                raise NeedsFetch from None
+            log.warning("repair_without_older_rounds", extra={"repository": key.repository})
+            await self._ask_in_turn(key, state, lack_only_rounds, self._synchroniser.run_past_damage)
+
+    async def _ask_in_turn(
+        self,
+        key: ReplicaKey,
+        state: ReplicaState | None,
+        sources: Sequence[NodeId],
+        run: Run,
+        on_damaged_history: Callable[[NodeId], None] = lambda _: None,
+    ) -> None:
+        """`run` with each source until one helps. Raises Corrupt only where each of them is damaged."""
+        error: MeshError | None = None
         for source in sources:
             try:
                 await run(key, source, state, partial(self._show, key, source))
@@ -347,19 +366,13 @@ class Repairer:
                 if isinstance(failure, PeerUnavailable):
                     self._membership.suspect(source)
                 if isinstance(failure, DamagedHistory):
-                    lacks_only_rounds.append(source)
-                if error is None or isinstance(error, Corrupt):  # only where each of them is damaged is that said
+                    on_damaged_history(source)
+                if error is None or isinstance(error, Corrupt):
                     is_damage = isinstance(failure, Corrupt | NotFound)
                     error = Corrupt(failure.message, **failure.fields) if is_damage else failure
             else:
                 return
-        if isinstance(error, Corrupt) and lacks_only_rounds:
-            if not may_fetch:
-                raise NeedsFetch
-            source = lacks_only_rounds[0]
-            log.warning("repair_without_older_rounds", extra={"repository": key.repository, "peer": source})
-            await self._synchroniser.run_past_damage(key, source, state, partial(self._show, key, source))
-        elif error is not None:
+        if error is not None:
             raise error
 
     async def _rejoin(self, key: ReplicaKey, at: RecordAt, state: ReplicaState | None) -> None:

@@ -12,7 +12,7 @@ Transferring happens outside the replica's lock; only replacing holds it.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing, contextmanager, nullcontext, suppress
 from dataclasses import field, replace
 from typing import Final
@@ -46,6 +46,9 @@ log = logging.getLogger("meshnode.engine")
 
 HAVES_MAX: Final = 100_000
 """Tips told to the peer; beyond that a few more objects travel than needed."""
+
+Run = Callable[[ReplicaKey, NodeId, ReplicaState | None, Callable[[str], None]], Awaitable[None]]
+"""`Synchroniser.run`, or one of its variants."""
 
 
 @dataclass(frozen=True, slots=True)
