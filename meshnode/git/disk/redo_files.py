@@ -131,7 +131,7 @@ def _replace_synced(top: Path, name: str, data: bytes, offset: int) -> None:
     """Put a new file in the place of one whose first `offset` bytes are sound."""
     if offset:
         with (top / name).open("rb") as file:
-            data = file.read(offset) + data
+            data = read_at(file.fileno(), offset, 0) + data
     write_new(top / _TEMPORARY, data, _mode_of(name))
     sync_file(top / _TEMPORARY)
     durable.rename(top / _TEMPORARY, top / name)

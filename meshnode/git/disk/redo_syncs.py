@@ -11,7 +11,7 @@ import re
 import threading
 import weakref
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import chain
 from pathlib import Path
 from typing import Final
@@ -23,6 +23,7 @@ from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_files import STATE
 
 SYNCS_AT_ONCE: Final = 16
+_LOCKS: Final = 64
 _SYNCED_AS_A_WHOLE: Final = frozenset({"ext4", "xfs", "tmpfs"})
 """File systems whose syncfs is known to wait for the device; that of FUSE does nothing."""
 _KERNEL_MIN: Final = (5, 8)
@@ -45,6 +46,8 @@ class FileSyncs:
         """Open since the start: syncfs tells of what has failed since then. -1: it is not used."""
         self._syncing_all = threading.Lock()
         """Of two at once, syncfs would tell only one of a failure."""
+        self._syncing = [threading.Lock() for _ in range(_LOCKS)]
+        """The same for the files of a replica."""
 
     def open(self) -> None:
         """Begin to watch the file system, before anything is written that `sync` is to vouch for."""
@@ -60,7 +63,10 @@ class FileSyncs:
             with self._syncing_all, self._noting_failure():
                 durable.sync_all(self._file_system, self._layout.redo)
             return
-        with self._noting_failure():
+        with ExitStack() as held:
+            for number in sorted({hash(key) % _LOCKS for key, _ in named}):
+                held.enter_context(self._syncing[number])
+            held.enter_context(self._noting_failure())
             if are_many:
                 sync_names_together(places)
             else:

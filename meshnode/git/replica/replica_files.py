@@ -294,7 +294,7 @@ class ReplicaFiles:
             await self._shorten_log(self.redo.turn)
 
     async def _shorten_log(self, work: Callable[[], None]) -> None:
-        if self.redo.holds():
+        if self.redo.holds() or self.redo.syncs.failure is not None:
             try:
                 await on_disk(work)
             except MeshError as error:

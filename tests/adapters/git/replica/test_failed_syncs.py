@@ -169,3 +169,14 @@ async def test_a_start_writes_anew_what_the_log_has_and_the_disk_cannot_read(nod
         node.start()
     assert node.log() == []
     await node.check(2)
+
+
+async def test_a_failure_ends_though_a_checkpoint_had_just_emptied_the_log(node: Node) -> None:
+    await node.push()
+    await node.replicas.checkpoint()
+    node.refuse = failing(errno.EIO, SYNCS, "")
+    with pytest.raises(OSError, match="Input/output error"):
+        node.replicas.redo.syncs.sync([(KEY, [MAIN])])  # of a release that was on its way
+    node.refuse = lambda _: 0
+    await node.replicas.checkpoint()
+    assert node.replicas.redo.is_open()

@@ -256,11 +256,12 @@ async def test_a_release_of_many_files_syncs_the_file_system_once_where_it_can(
     await node.check(pushes)
 
 
-async def test_a_release_beside_a_checkpoint_that_fails_does_not_void_the_log(node: Node) -> None:
-    """The system tells only one of two syncs of the file system that bytes were lost."""
+@pytest.mark.parametrize("one_by_one_max", [0, 64])
+async def test_a_release_beside_a_checkpoint_that_fails_does_not_void_the_log(node: Node, one_by_one_max) -> None:
+    """The system tells only one of two syncs of a file, or of the file system, that bytes were lost."""
     redo, begun, met = node.replicas.redo, threading.Event(), threading.Event()
     await node.push()
-    redo.syncs.one_by_one_max = 0
+    redo.syncs.one_by_one_max = one_by_one_max
 
     class Watched:
         lock = threading.Lock()
@@ -274,13 +275,14 @@ async def test_a_release_beside_a_checkpoint_that_fails_does_not_void_the_log(no
             self.lock.release()
 
     def fail_first(change: Change) -> int:
-        if change.kind != "sync_all" or begun.is_set():
+        if change.kind not in {"sync", "sync_all"} or begun.is_set():
             return 0
         begun.set()
         met.wait(60)
         return errno.EIO
 
     redo.syncs._syncing_all, node.refuse = Watched(), fail_first
+    redo.syncs._syncing = [Watched()] * len(redo.syncs._syncing)
     checkpoint = asyncio.ensure_future(node.replicas.checkpoint())
     await asyncio.to_thread(begun.wait, 60)
     try:
