@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Self
 
+from meshnode.base.errors import Corrupt
 from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
@@ -28,6 +29,9 @@ from meshnode.presence import paths_in
 
 _NAME: Final = re.compile(r"\d{12}-[0-9a-f]{32}")
 SPARE: Final = "spare"
+UNREADABLE: Final = (
+    "the redo log cannot be read, and may hold acknowledged writes; unmount and check its file system, then start again"
+)
 
 
 @dataclass(eq=False)
@@ -252,7 +256,13 @@ class Segments:
 def read_entries(directory: Path) -> Iterator[Entry]:
     """All entries of a log, oldest first. Raises Corrupt, OSError."""
     for path in _files_in(directory):
-        yield from parse_entries(path.read_bytes(), path.name)
+        try:
+            data = path.read_bytes()
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            raise Corrupt(UNREADABLE, cause=error.strerror, path=str(path)) from error
+        yield from parse_entries(data, path.name)
 
 
 def _files_in(directory: Path) -> list[Path]:

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from meshnode.base.errors import NOT_TAKEN, Hindered, Overloaded
+from meshnode.base.errors import NOT_TAKEN, Corrupt, Hindered, Overloaded
 from meshnode.base.ids import RepositoryId
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.durable import Change
@@ -180,3 +180,13 @@ async def test_a_failure_ends_though_a_checkpoint_had_just_emptied_the_log(node:
     node.refuse = lambda _: 0
     await node.replicas.checkpoint()
     assert node.replicas.redo.is_open()
+
+
+async def test_a_start_that_cannot_read_the_log_says_which_file_and_what_to_do(node: Node) -> None:
+    await node.push()
+    (log,) = node.log()
+    log.unlink()
+    log.symlink_to("/proc/self/mem")  # nothing lies at address 0, so a read ends with EIO
+    with pytest.raises(Corrupt, match="unmount and check its file system") as caught:
+        node.start()
+    assert caught.value.fields["path"] == str(log)
