@@ -10,6 +10,7 @@ a power cut, what blocks held before: entries of a file that is gone. The log en
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from struct import Struct
@@ -24,7 +25,10 @@ from meshnode.core.formats import REDO_LOG
 from meshnode.core.keys import encode_json
 from meshnode.core.round import ReplicaKey
 
+log = logging.getLogger("meshnode.git")
+
 _HEADER: Final = Struct(">II")
+_OBJECTS: Final = "objects/"
 
 
 @struct()
@@ -79,14 +83,27 @@ def parse_entries(data: bytes, log_name: str) -> Iterator[Entry]:
 
 
 def fold_entries(entries: Iterable[Entry]) -> dict[ReplicaKey, Files]:
-    """What the files of each replica are to be after all entries."""
+    """What the files of each replica are to be after all entries.
+
+    Behind one that was lost only objects are taken: the replica stays at the round before, and is found to be behind.
+    """
     folded: dict[ReplicaKey, Files] = {}
+    broken: set[ReplicaKey] = set()
     for key, files in entries:
-        if files:
-            fold_files(folded.setdefault(key, {}), files)
-        else:
+        if not files:
             folded.pop(key, None)
+            broken.discard(key)
+            continue
+        known = folded.setdefault(key, {})
+        if key not in broken and any(_leaves_gap(known.get(one.name), one) for one in files):
+            log.error("redo_log_lost_rounds", extra={"repository": key.repository})
+            broken.add(key)
+        fold_files(known, [one for one in files if one.name.startswith(_OBJECTS)] if key in broken else files)
     return folded
+
+
+def _leaves_gap(before: FileState | None, later: FileState) -> bool:
+    return before is not None and later.offset > before.offset + len(before.data or b"")
 
 
 def fold_files(known: Files, later: Iterable[FileState]) -> None:
