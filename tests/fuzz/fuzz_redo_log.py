@@ -1,4 +1,4 @@
-"""The redo log after damage: the entries read back are the first that were written, and none names a file outside of its replica."""
+"""The redo log after damage: the entries read back are among those that were written, and none names a file outside of its replica."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WRITTEN = [
     (KEY, [FileState("HEAD", b"one\n")]),
 ]
 GOOD = b"".join(format_entry(key, files, NAME) for key, files in WRITTEN[:-1])
-GOOD += format_entry(KEY, [FileState("HEAD", b"one\n", 0, "mesh/history")], NAME, {"mesh/history"})
+GOOD += format_entry(KEY, [FileState("HEAD", b"one\n", 0, "mesh/history")], NAME, {"mesh/history"}, len(GOOD))
 
 _NUMBERS = st.sampled_from([0, 1, 2, -1, None, True, "1", 1 << 70])
 _NAMES = st.sampled_from(["HEAD", "a/", "a/b", "/etc/a", "../a", "a/../../b", "", "a//b", "a\0", 7])

@@ -1,11 +1,13 @@
 """What the redo log says of a replica's files, and how that lies in a file of the log.
 
     entry = <length of the rest, CRC-32 of the file's name and the rest: 4 bytes each, big-endian> <JSON> LF <bytes of each file>
-    JSON  = {"v", "partition", "repository", "files": [[name, offset, length or null or another name], ...]}
+    JSON  = {"log": <the end of the file's name>, "synced": <how far the file was durable then>,
+             "v", "partition", "repository", "files": [[name, offset, length or null or another name], ...]}
 
 Another name stands for the bytes that an earlier entry in the same file of the log gave that file of the replica last.
 An entry without files voids those of its replica before it. The file's name is in the checksum because a file system may show, after
-a power cut, what blocks held before: entries of a file that is gone. The log ends at the first entry that does not hold.
+a power cut, what blocks held before: entries of a file that is gone. A file ends at the first entry that does not hold, unless a later one
+says that it was synced: that is damage, and costs no more than it has hit. "log" is how those are found; no pusher can know it.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from typing import Final
 
 from isal.isal_zlib import crc32
 
+from meshnode.base.errors import Corrupt
 from meshnode.base.ids import parse_partition_id, parse_repository_id
 from meshnode.base.structs import struct
 from meshnode.core.decoding import Fields, decode
@@ -29,6 +32,8 @@ log = logging.getLogger("meshnode.git")
 
 _HEADER: Final = Struct(">II")
 _OBJECTS: Final = "objects/"
+_NAME_END: Final = 12
+_WHAT: Final = "entry of the redo log"
 
 
 @struct()
@@ -49,8 +54,10 @@ Files = dict[str, FileState]
 """By name, in the order in which they are to be written."""
 
 
-def format_entry(key: ReplicaKey, files: Sequence[FileState], log_name: str, named: Container[str] = ()) -> bytes:
-    """An entry for the file of the log that has this name, and whose entries of the replica have `named` some files."""
+def format_entry(
+    key: ReplicaKey, files: Sequence[FileState], log_name: str, named: Container[str] = (), synced: int = 0
+) -> bytes:
+    """An entry for the file of the log that has this name, is `synced` so far, and whose entries of the replica have `named` some files."""
     listed: list[tuple[str, int, int | str | None]] = []
     contents = []
     for one in files:
@@ -61,25 +68,57 @@ def format_entry(key: ReplicaKey, files: Sequence[FileState], log_name: str, nam
         else:
             listed.append((one.name, one.offset, len(one.data)))
             contents.append(one.data)
-    told = encode_json({"v": REDO_LOG, "partition": key.home, "repository": key.repository, "files": listed})
+    told = encode_json(
+        {
+            "log": log_name[-_NAME_END:],
+            "synced": synced,
+            "v": REDO_LOG,
+            "partition": key.home,
+            "repository": key.repository,
+            "files": listed,
+        }
+    )
     body = b"".join([told, b"\n", *contents])
     return _HEADER.pack(len(body), crc32(body, crc32(log_name.encode()))) + body
 
 
 def parse_entries(data: bytes, log_name: str) -> Iterator[Entry]:
-    """The whole entries that a file of the log begins with. Raises Corrupt: one holds, and was not written by this program."""
-    at = 0
+    """The entries of a file of the log. Raises Corrupt: one holds, and was not written by this program."""
+    places = list(_find_entries(data, log_name))
     earlier: dict[tuple[ReplicaKey, str], bytes] = {}
-    while at + _HEADER.size <= len(data):
-        length, checksum = _HEADER.unpack_from(data, at)
-        body = data[at + _HEADER.size : at + _HEADER.size + length]
-        if not length or len(body) != length or crc32(body, crc32(log_name.encode())) != checksum:
-            return
-        told, _, contents = body.partition(b"\n")
-        key, files = decode(told, "entry of the redo log", partial(_entry, contents, earlier))
-        earlier.update({(key, one.name): one.data for one in files if one.data is not None})
-        yield key, files
-        at += _HEADER.size + length
+    at, is_damaged = 0, False
+    for start, end in places:
+        if start != at:
+            if at >= decode(_parts(data, *places[-1])[0], _WHAT, lambda fields: fields.number("synced")):
+                return
+            log.error("redo_log_damaged", extra={"file": log_name, "offset": at, "bytes": start - at})
+            is_damaged = True
+        at = end
+        told, contents = _parts(data, start, end)
+        if (entry := decode(told, _WHAT, partial(_entry, contents, earlier))) is not None:
+            earlier.update({(entry[0], one.name): one.data for one in entry[1] if one.data is not None})
+            yield entry
+        elif not is_damaged:
+            raise Corrupt(f"{_WHAT} names bytes that no earlier one has", file=log_name, offset=start)
+
+
+def _find_entries(data: bytes, log_name: str) -> Iterator[tuple[int, int]]:
+    """Where all begin and end that hold, also behind others."""
+    beginning = encode_json({"log": log_name[-_NAME_END:]}).removesuffix(b"}")
+    start, view, of_name = 0, memoryview(data), crc32(log_name.encode())
+    while 0 <= start <= len(data) - _HEADER.size:
+        length, checksum = _HEADER.unpack_from(data, start)
+        end = start + _HEADER.size + length
+        if length and end <= len(data) and crc32(view[end - length : end], of_name) == checksum:
+            yield start, end
+            start = end
+        else:
+            start = data.find(beginning, start + _HEADER.size + 1) - _HEADER.size
+
+
+def _parts(data: bytes, start: int, end: int) -> tuple[bytes, bytes]:
+    told, _, contents = data[start + _HEADER.size : end].partition(b"\n")
+    return told, contents
 
 
 def fold_entries(entries: Iterable[Entry]) -> dict[ReplicaKey, Files]:
@@ -116,7 +155,8 @@ def fold_files(known: Files, later: Iterable[FileState]) -> None:
             known[one.name] = FileState(one.name, before.data[: one.offset - before.offset] + one.data, before.offset)
 
 
-def _entry(contents: bytes, earlier: Mapping[tuple[ReplicaKey, str], bytes], fields: Fields) -> Entry:
+def _entry(contents: bytes, earlier: Mapping[tuple[ReplicaKey, str], bytes], fields: Fields) -> Entry | None:
+    """None: a file is to be what no earlier entry has."""
     key = ReplicaKey(parse_partition_id(fields.number("partition")), fields.parsed("repository", parse_repository_id))
     files, at = [], 0
     for name, offset, length in fields.items("files"):
@@ -126,7 +166,7 @@ def _entry(contents: bytes, earlier: Mapping[tuple[ReplicaKey, str], bytes], fie
         if isinstance(length, str):
             data = earlier.get((key, length))
             if data is None:
-                raise ValueError("a file is to be what no earlier entry has")
+                return None
         else:
             data = None if one.optional_number("length") is None else contents[at : at + length]
             at += length or 0

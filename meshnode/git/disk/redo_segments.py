@@ -145,7 +145,7 @@ class Segments:
             if self._current is not None and self._current.has_failed:
                 self._current = None
             segment = self._current = self._current or self._begin()
-            entry = format_entry(key, files, segment.name, segment.names.get(key, ()))
+            entry = format_entry(key, files, segment.name, segment.names.get(key, ()), segment.synced)
             try:
                 durable.write(segment.descriptor, segment.path, entry, segment.end)
             except OSError:

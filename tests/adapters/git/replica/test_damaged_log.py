@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import shutil
 import struct
-from itertools import pairwise
+from itertools import compress, pairwise
 from pathlib import Path
+from zlib import crc32
 
 import pytest
 
 from meshnode.base.errors import Corrupt
 from meshnode.base.ids import BEGINNING
-from meshnode.git.disk.redo_entries import parse_entries
+from meshnode.git.disk.redo_entries import FileState, format_entry, parse_entries
 from tests.adapters.git.replica.test_small_steps import Node, node
-from tests.contract.replica_fixtures import KEY, MAIN
+from tests.contract.replica_fixtures import FORK, KEY, MAIN
 from tests.crash.verify import git, stock_refs
 
 __all__ = ["node"]
@@ -88,3 +89,57 @@ async def test_the_objects_behind_a_lost_round_are_kept(node: Node, caplog) -> N
     assert await generation_vouched_for(node, tips) == SYNCED + IN_EACH_FILE - 1
     assert git(node.path, "cat-file", "-e", tips[-1]).returncode == 0
     assert caplog.messages == ["redo_log_lost_rounds"]
+
+
+async def test_damage_of_another_replica_s_entry_costs_no_round(node: Node, caplog) -> None:
+    await node.push()
+    await node.replicas.checkpoint()
+    list(node.replicas.redo.promise(FORK, [FileState("mesh/journal/a.json", b"a")]))
+    await node.push()
+    flip(node.log()[0], 0)
+    shutil.rmtree(node.path / "refs/heads")  # as a power cut may
+    node.start()
+    await node.check(2)
+    assert caplog.messages == ["redo_log_damaged"]
+
+
+WRITTEN = [(KEY, [FileState(f"file-{number}", bytes([number + 1]) * 300)]) for number in range(6)]
+
+
+def log_of(synced_entries: int) -> tuple[bytes, list[tuple[int, int]]]:
+    """A file in which so many were synced, each by itself; and where its entries lie."""
+    data, places = b"", [0]
+    for key, files in WRITTEN:
+        data += format_entry(key, files, "log", (), places[: synced_entries + 1][-1])
+        places.append(len(data))
+    return data, list(pairwise(places))
+
+
+@pytest.mark.parametrize("size", [1, 512])
+def test_damage_costs_the_entries_that_it_hits(size: int) -> None:
+    data, places = log_of(len(WRITTEN))
+    for start in range(len(data) - size + 1):
+        bad = data[:start] + bytes(byte ^ 0x80 for byte in data[start : start + size]) + data[start + size :]
+        spared = [end <= start or start + size <= begin for begin, end in places]
+        assert list(parse_entries(bad, "log")) == list(compress(WRITTEN, spared))
+
+
+@pytest.mark.parametrize("lost", [2, 3, 4])
+def test_what_a_power_cut_has_kept_behind_an_entry_that_was_never_synced_is_not_taken(lost: int, caplog) -> None:
+    data, places = log_of(2)
+    start, end = places[lost]
+    assert list(parse_entries(data[:start] + bytes(end - start) + data[end:], "log")) == WRITTEN[:lost]
+    assert not caplog.messages
+
+
+def test_an_entry_goes_with_the_one_that_had_its_bytes() -> None:
+    data = format_entry(KEY, [FileState("a", b"bytes")], "log")
+    data += format_entry(KEY, [FileState("b", b"bytes", 0, "a"), FileState("c", b"")], "log", {"a"}, len(data))
+    data += format_entry(FORK, [], "log", (), len(data))
+    assert list(parse_entries(data.replace(b"bytes", b"bites"), "log")) == [(FORK, [])]
+
+
+def test_a_file_of_a_program_that_told_no_syncs_is_read_up_to_its_damage() -> None:
+    body = b'{"v":5,"partition":%d,"repository":"%s","files":[]}\n' % (KEY.home, KEY.repository.encode())
+    entry = struct.pack(">II", len(body), crc32(body, crc32(b"log"))) + body
+    assert list(parse_entries(2 * entry + entry[:-1] + b"?" + entry, "log")) == 2 * [(KEY, [])]
