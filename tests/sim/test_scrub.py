@@ -8,10 +8,11 @@ from collections.abc import Awaitable, Callable
 from copy import deepcopy
 from dataclasses import replace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
-from meshnode.base.errors import CatalogUnavailable, Hindered, Overloaded, PeerUnavailable, ReplicaBehind
+from meshnode.base.errors import CatalogUnavailable, Corrupt, Hindered, Overloaded, PeerUnavailable, ReplicaBehind
 from meshnode.base.ids import NodeId, ObjectId, RefValue, RepositoryId, RepositoryName
 from meshnode.catalog.memory import CatalogCall
 from meshnode.config import ScrubSettings
@@ -156,6 +157,16 @@ def test_the_background_finds_an_edited_reference_without_being_asked() -> None:
         assert len(cluster.nodes[NodeId("n3")].disk.damaged) == 1
         await cluster.wait_until_consistent(NAME)
         assert await cluster.read("n3", NAME) == B
+
+    play(story)
+
+
+def test_the_background_looks_at_a_replica_too_damaged_to_be_tidied(monkeypatch) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        monkeypatch.setattr(cluster.engine("n3").replicas.disk.store, "purge", AsyncMock(side_effect=Corrupt("bad")))
+        edit_reference(await replica_of(cluster, "n3"))
+        await cluster.clock.sleep(61_000)
+        assert len(cluster.nodes[NodeId("n3")].disk.damaged) == 1
 
     play(story)
 

@@ -206,7 +206,8 @@ class Scrubber:
         read_bytes, verdict = REPLICA_BYTES, Verdict.UNFINISHED
         try:
             await self._replicas.ready(key)
-            await self._replicas.disk.store.purge(key)
+            with suppress(Corrupt):  # for the look to find
+                await self._replicas.disk.store.purge(key)
             verdict = (await self._scrub(key, is_deep=is_deep)).verdict
             if is_deep:
                 read_bytes += await self._replicas.disk.reader.size_bytes(key)
