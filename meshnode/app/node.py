@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from meshnode.app.backup_process import BackupProcess
@@ -87,7 +88,7 @@ class RunningNode:
         engine.activity.count_with(lambda: self._http.requests_in_flight if self._http else 0)
         engine.activity.wait_for(lambda: self._http.git_requests_in_flight if self._http else 0)
         await self._http.start()
-        engine.supervisor.keep("checkpoints", parts.replicas.checkpoint_forever)
+        engine.supervisor.keep("checkpoints", partial(parts.replicas.checkpoint_forever, engine.scrubber.doubt))
         recovery = engine.supervisor.spawn("recovery", engine.recover())
         waiting = engine.supervisor.spawn("recovery-stop", stopping.wait())
         await asyncio.wait({recovery, waiting}, return_when=asyncio.FIRST_COMPLETED)

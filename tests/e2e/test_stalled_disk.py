@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 from meshnode.core.placement import leader_rank
-from tests.e2e import hanging_disk
+from tests.e2e import sick_disk
 from tests.e2e.cluster import git, list_refs, running_cluster
 from tests.e2e.raw import send
 from tests.e2e.waiting import wait_until
@@ -16,7 +16,7 @@ NAME = "team/stalled"
 
 
 def test_a_push_is_taken_without_the_node_and_operators_are_told(tmp_path: Path, work: Path) -> None:
-    with running_cluster(tmp_path / "mesh", environment=hanging_disk.environment()) as cluster:
+    with running_cluster(tmp_path / "mesh", environment=sick_disk.environment()) as cluster:
         leader, _, other = sorted(cluster.numbers, key=lambda node: leader_rank(NAME, f"n{node}"))
 
         def metrics() -> str:
@@ -26,7 +26,7 @@ def test_a_push_is_taken_without_the_node_and_operators_are_told(tmp_path: Path,
         cluster.wait_consistent(NAME)
         git("commit", "--quiet", "--allow-empty", "-m", "two", cwd=work)
         tip = git("rev-parse", "main", cwd=work).stdout.strip()
-        with hanging_disk.hanging(cluster.node_path(leader)):
+        with sick_disk.hanging(cluster.node_path(leader)):
             git("push", "--quiet", cluster.url(other, NAME), "main", cwd=work)
             wait_until(lambda: "meshnode_disk_stalled 1.0" in metrics(), what="the node knows")
             assert list_refs(cluster.url(leader, NAME))["refs/heads/main"] == tip

@@ -157,6 +157,11 @@ class DeferredFiles:
                     if not self._replicas[key]:
                         del self._replicas[key]
 
+    def drop(self, key: ReplicaKey) -> None:
+        """Forget the files of a replica that is gone. The caller is `writing`."""
+        with self._lock:
+            self._replicas.pop(key, None)
+
     def give_up(self, key: ReplicaKey, damage: Corrupt) -> None:
         """Note that a replica's files cannot be made what the log says."""
         log.warning("replica_not_redone", extra={"repository": key.repository, "error": str(damage)})

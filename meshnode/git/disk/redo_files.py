@@ -21,8 +21,8 @@ from meshnode.presence import is_directory, is_file, is_link, is_there, paths_in
 STATE: Final = "mesh/state.json"
 """Entries that have this file make their replica."""
 _TEMPORARY: Final = "mesh/redo.tmp"
-_DAMAGE: Final = frozenset({errno.EIO, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST, errno.ENAMETOOLONG})
-"""After these an entry is given up. Others pass, and may be met by all replicas at once: no room, no descriptors, no right."""
+_DAMAGE: Final = frozenset({errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.EEXIST, errno.ENAMETOOLONG})
+"""After these an entry is given up. Others pass, and may be met by all replicas at once: no room, no descriptors, no right, no way to the disk."""
 
 Put = Callable[[bytes], None]
 

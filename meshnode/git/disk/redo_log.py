@@ -26,6 +26,7 @@ from typing import Final
 from meshnode.base.errors import Corrupt
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.deferred_files import DeferredFiles, Join
+from meshnode.git.disk.durable import NotTaken
 from meshnode.git.disk.files import add_synced_directory, read_file
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState, fold_entries, fold_files
@@ -57,6 +58,8 @@ class RedoLog:
         self._segments = Segments(layout.redo)
         self.deferred: Final = DeferredFiles(layout, self._segments, join)
         """Objects, references and history of a replica that is in here must not be read before `write_deferred`."""
+        self.unreadable: Final[dict[ReplicaKey, OSError]] = {}
+        """Replicas in which the last checkpoint met an I/O error. Their entries stay until that ends, or they are `leaving`."""
         self._unwritten: dict[ReplicaKey, Files] = {}
         self._since: dict[ReplicaKey, Segment] = {}
         """Where the first entry of what is unwritten lies, if it is of this run."""
@@ -158,6 +161,29 @@ class RedoLog:
             return
         self.redo(key)
         self.syncs.sync([(key, self._segments.names_of(key))])
+        self._void(key)
+
+    @contextmanager
+    def leaving(self, key: ReplicaKey) -> Iterator[None]:
+        """`release` a damaged replica that leaves its place inside. What an I/O error keeps from being written is lost once it has left."""
+        try:
+            self.release(key)
+        except OSError as error:
+            self._note_hindrance(key, error)
+            if key not in self.unreadable:
+                raise
+        else:
+            yield
+            return
+        with self.deferred.writing(key):
+            yield
+            self.deferred.drop(key)
+            with self._lock_of(key):
+                self._end(key)
+        self._void(key)
+
+    def _void(self, key: ReplicaKey) -> None:
+        self.unreadable.pop(key, None)
         try:
             with self.deferred.writing(key):  # or `_mend` could go on behind it
                 self._segments.void(key)
@@ -211,6 +237,7 @@ class RedoLog:
 
     def _remove_closed(self, *, may_join: bool) -> None:
         with self._checkpointing:
+            self.unreadable.clear()
             if self.syncs.failure is not None:
                 self._mend()
                 return
@@ -223,6 +250,7 @@ class RedoLog:
                     if key in self._unwritten and self._since.get(key) in (None, *closed):
                         self.redo(key, may_join=may_join)
                 except OSError as error:  # the others may do without what this one lacks
+                    self._note_hindrance(key, error)
                     hindrance = error
             if hindrance is not None:
                 raise hindrance
@@ -237,22 +265,30 @@ class RedoLog:
         self._segments.close()
         closed, named = self._segments.closed()
         for key, files in fold_entries(entry for segment in closed for entry in segment.acted_on()).items():
-            self.redo(key, may_join=False)
-            with self.deferred.writing(key), self._lock_of(key):
-                if self._segments.holds_beyond(key, closed):
-                    raise OSError(errno.EAGAIN, "a replica has changed meanwhile")
-                if self.holds(key):
-                    self._write_anew(key, files)
+            try:
+                self._write_anew(key, files, closed)
+            except OSError as error:
+                self._note_hindrance(key, error)
+                raise
         self._segments.sync_lazy(but=closed)
         self.syncs.end_failure(named)
         self._segments.remove(closed)
         log.warning("checkpoint_works_again", extra={"replicas": len({key for key, _ in named})})
 
-    def _write_anew(self, key: ReplicaKey, files: Files) -> None:
-        try:
-            redo_files(self._layout.repository(key), files, is_anew=True)
-        except Corrupt as error:
-            self.deferred.give_up(key, error)
+    def _write_anew(self, key: ReplicaKey, files: Files, closed: Sequence[Segment]) -> None:
+        self.redo(key, may_join=False)
+        with self.deferred.writing(key), self._lock_of(key):
+            if self._segments.holds_beyond(key, closed):
+                raise OSError(errno.EAGAIN, "a replica has changed meanwhile")
+            if self.holds(key):
+                try:
+                    redo_files(self._layout.repository(key), files, is_anew=True)
+                except Corrupt as error:
+                    self.deferred.give_up(key, error)
+
+    def _note_hindrance(self, key: ReplicaKey, error: OSError) -> None:
+        if error.errno == errno.EIO and not isinstance(error, NotTaken):
+            self.unreadable[key] = error
 
     # ------------------------------------------------------------ inside
 
@@ -292,6 +328,6 @@ class RedoLog:
         self._end(key)
 
     def _end(self, key: ReplicaKey) -> None:
-        del self._unwritten[key]
+        self._unwritten.pop(key, None)
         self._since.pop(key, None)
-        self._begun.remove(key)
+        self._begun.discard(key)

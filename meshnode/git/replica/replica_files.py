@@ -18,7 +18,15 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
-from meshnode.base.errors import UNWRITTEN, Corrupt, MeshError, Overloaded, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import (
+    FILE_FAILED,
+    UNWRITTEN,
+    Corrupt,
+    MeshError,
+    Overloaded,
+    ReplicaBehind,
+    RepositoryNotFound,
+)
 from meshnode.base.ids import Generation, PartitionId, RefName, RefValue, RoundId
 from meshnode.base.keyed_locks import Held, Turn
 from meshnode.base.lru import LruCache
@@ -188,6 +196,8 @@ class ReplicaFiles:
         if key in self.redo.deferred:
             try:
                 await on_disk(self.redo.write_deferred, key, may_join=may_join)
+            except Corrupt:
+                raise
             except MeshError as error:
                 raise ReplicaBehind(UNWRITTEN, reason=error.message) from error
         return await self.load(key) if key in self.redo.deferred.lost else state
@@ -284,14 +294,16 @@ class ReplicaFiles:
         """Empty the redo log. Where that fails, it stays for the next start."""
         await self._shorten_log(self.redo.checkpoint)
 
-    async def checkpoint_forever(self) -> None:
-        """Keep the redo log short."""
+    async def checkpoint_forever(self, on_doubt: Callable[[ReplicaKey, str], None]) -> None:
+        """Keep the redo log short. `on_doubt` is told of replicas that keep it long, and may be damaged."""
         while True:
             for _ in range(LOOKS):
                 await asyncio.sleep(TURN_S / LOOKS)
                 if self.redo.is_turn_due():
                     break
             await self._shorten_log(self.redo.turn)
+            for key, error in self.redo.unreadable.copy().items():
+                on_doubt(key, f"its files cannot be written from the redo log: {error.strerror}")
 
     async def _shorten_log(self, work: Callable[[], None]) -> None:
         if self.redo.holds() or self.redo.syncs.failure is not None:
@@ -361,6 +373,8 @@ class ReplicaFiles:
             Corrupt: state, history or journal cannot be read back.
         """
         self.redo.redo(key)
+        if (error := self.redo.unreadable.get(key)) is not None:
+            raise Corrupt(FILE_FAILED, cause=error.strerror, path=str(error.filename or ""))
         data = read_file(self.layout.mesh(key) / "state.json")
         if data is None:
             return None

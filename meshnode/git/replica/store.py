@@ -390,9 +390,12 @@ class GitReplicaStore:
 
     async def _set_aside(self, key: ReplicaKey, reason: str) -> str:
         async with self._replicas.lock(key), self._replicas.lock(key.home):
-            await self._replicas.release(key)
             self._replicas.forget(key)
-            return str(await on_disk(move_aside, self._layout, key, reason))
+            return str(await on_disk(self._move_aside, key, reason))
+
+    def _move_aside(self, key: ReplicaKey, reason: str) -> Path:
+        with self._replicas.redo.leaving(key):
+            return move_aside(self._layout, key, reason)
 
     async def _put_back(self, key: ReplicaKey, copy: AsideCopy) -> None:
         async with self._replicas.changing(key):

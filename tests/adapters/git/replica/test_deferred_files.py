@@ -21,6 +21,7 @@ from meshnode.git.disk.durable import Change
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.read.revisions import GitRevisions
+from meshnode.git.replica import replica_files
 from meshnode.git.replica.description import describe_disk
 from meshnode.git.replica.joined_packs import PACKS, PACKS_MIN, join_packs
 from meshnode.git.replica.object_ids import object_id
@@ -418,6 +419,43 @@ async def test_a_replica_too_damaged_to_take_them_is_not_believed_to_have_them(b
     await (busy.replicas.load(KEY) if by == "a reader" else busy.replicas.checkpoint())
     assert (await busy.store.load(KEY)).generation == WRITTEN
     assert "replica_not_redone" in caplog.messages
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_an_io_error_that_passes_costs_no_round(busy: Node, is_killed: bool) -> None:
+    busy.refuse = failing(errno.EIO, {"create", "rename"}, "repositories/")
+    await busy.replicas.checkpoint()
+    if is_killed:
+        busy.start()
+    with pytest.raises(Corrupt, match="Input/output error"):
+        await busy.stores.reader.snapshot(KEY)
+    with pytest.raises(Corrupt, match="Input/output error"):
+        await busy.store.set_aside(KEY, "unreadable")
+    busy.refuse = lambda _: 0
+    await busy.replicas.checkpoint()
+    await busy.check(ALL)
+
+
+@pytest.mark.parametrize("is_mend", [False, True])
+async def test_a_replica_whose_io_error_stays_is_doubted_and_takes_its_entries_aside(
+    busy: Node, monkeypatch, is_mend: bool
+) -> None:
+    if is_mend:
+        busy.refuse = failing(errno.EIO, {"sync"}, "repositories/")
+        await busy.replicas.checkpoint()
+    busy.refuse = failing(errno.EIO, {"create"}, "mesh/redo.tmp")
+    monkeypatch.setattr(replica_files, "TURN_S", 0)
+    doubted = asyncio.Queue()
+    turns = asyncio.create_task(busy.replicas.checkpoint_forever(lambda key, _: doubted.put_nowait(key)))
+    assert await doubted.get() == KEY
+    turns.cancel()
+    await asyncio.wait([turns])
+    with pytest.raises(Corrupt, match="Input/output error"):
+        await busy.stores.reader.inspect(KEY, is_deep=False)
+    await busy.store.set_aside(KEY, "unreadable")
+    assert await busy.store.load(KEY) is None
+    await busy.replicas.checkpoint()
+    assert (busy.log(), busy.replicas.redo.is_open()) == ([], True)
 
 
 def files_of(*packs: dict) -> dict[str, FileState]:

@@ -381,7 +381,7 @@ async def test_a_reference_moves_by_a_swap_and_who_has_the_old_file_keeps_its_va
     await node.check(2)
 
 
-@pytest.mark.parametrize("number", [errno.EMFILE, errno.ENOMEM, errno.EACCES, errno.EROFS])
+@pytest.mark.parametrize("number", [errno.EMFILE, errno.ENOMEM, errno.EACCES, errno.EROFS, errno.EIO])
 async def test_a_vote_is_not_given_up_for_what_keeps_its_files_from_being_written_for_a_while(node: Node, number):
     await node.push()
     round_ = await node.vote()
@@ -389,6 +389,7 @@ async def test_a_vote_is_not_given_up_for_what_keeps_its_files_from_being_writte
     await node.replicas.checkpoint()
     node.start()
     node.refuse = lambda _: 0
+    await node.replicas.checkpoint()
     assert (await node.store.load(KEY)).prepared == (round_,)
     await node.apply(round_)
     await node.check(2)

@@ -1,4 +1,4 @@
-"""Has the syncs of a real node hang for as long as a test says: each takes a shared lock on a file, which the test can hold."""
+"""Has the disk of a real node hang or fail for as long as a test says, by files beside its data directory."""
 
 from __future__ import annotations
 
@@ -16,7 +16,18 @@ def environment() -> Mapping[str, str]:
 
 @contextmanager
 def hanging(node_path: Path) -> Iterator[None]:
-    """No sync of that node ends inside."""
+    """No sync of that node ends inside: each takes a shared lock."""
     with Path(f"{node_path}.hang").open("a") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
+
+
+@contextmanager
+def failing(node_path: Path, call: str, place: Path) -> Iterator[None]:
+    """Each "open" or "sync" by that node of what is at or below a place gets EIO inside."""
+    order = Path(f"{node_path}.{call}")
+    order.symlink_to(place)
+    try:
+        yield
+    finally:
+        order.unlink()
