@@ -19,6 +19,7 @@ class Borrowers:
         self.read: set[PartitionId] = set()
         """Homes of which all borrowers are noted."""
         self._of: dict[str, set[str]] = {}
+        self._of_any: set[str] = set()
         self._lock = threading.Lock()
 
     def note(self, borrower: str, lenders: Iterable[str]) -> None:
@@ -27,9 +28,15 @@ class Borrowers:
             for lender in lenders:
                 self._of.setdefault(lender, set()).add(borrower)
 
+    def note_unknown(self, borrower: str) -> None:
+        """Note one that cannot say whose objects it reads."""
+        with self._lock:
+            self._of_any.add(borrower)
+
     def forget(self, borrower: str, lenders: Iterable[str]) -> None:
         """Note that one is gone."""
         with self._lock:
+            self._of_any.discard(borrower)
             for lender in lenders:
                 left = self._of.get(lender, set())
                 left.discard(borrower)
@@ -39,4 +46,4 @@ class Borrowers:
     def of(self, lender: str) -> list[str]:
         """Those that may read its objects."""
         with self._lock:
-            return list(self._of.get(lender, ()))
+            return list(self._of_any.union(self._of.get(lender, ())))

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from functools import partial
 from itertools import islice
@@ -53,12 +53,27 @@ class disk_errors:  # noqa: N801 - used as a function is, six times for a write
             raise _translated(error) from error
 
 
+def is_unreadable(error: OSError) -> bool:
+    """Whether the disk did not give what it had, which is damage."""
+    return error.errno == errno.EIO and not isinstance(error, durable.NotTaken)
+
+
+@contextmanager
+def unless_unreadable() -> Iterator[None]:
+    """Leave undone what meets such damage inside."""
+    try:
+        yield
+    except OSError as error:
+        if not is_unreadable(error):
+            raise
+
+
 def _translated(error: OSError) -> MeshError:
     if error.errno in _FULL:
         return disk_full()
     if isinstance(error, durable.NotTaken):
         return Hindered(NOT_TAKEN, cause=error.strerror)
-    kind = Corrupt if error.errno == errno.EIO else MeshError
+    kind = Corrupt if is_unreadable(error) else MeshError
     return kind(FILE_FAILED, cause=error.strerror, path=str(error.filename or ""))
 
 

@@ -13,6 +13,7 @@
     <data>/incoming/<repository>.packed                  a fork's references on their way to its journal; worth as little
     <data>/incoming/previews.<n>/objects/                what git writes while it previews merges; never read
     <data>/damaged/<partition>-<repository>-<number>/    replicas set aside
+    <data>/damaged/redo-<the same>                       what the redo log said of one, and could not write there
     <data>/deleted/<partition>-<repository>.json         tombstones of deleted repositories
     <data>/redo/<number>-<chance>                        what small steps of the last seconds changed (git/disk/redo_log.py)
     <data>/redo/spare                                    room for the next such file, while steps keep coming
@@ -34,7 +35,7 @@ from __future__ import annotations
 import os
 from collections.abc import Container, Iterator
 from functools import lru_cache
-from itertools import chain, count
+from itertools import count
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -44,7 +45,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.borrowers import Borrowers
 from meshnode.git.disk.durable import Place
-from meshnode.git.disk.files import read_file, sync_directory, write_durable, write_new
+from meshnode.git.disk.files import read_file, sync_directory, unless_unreadable, write_durable, write_new
 from meshnode.presence import is_directory, is_there
 
 PATHS_KEPT: Final = 10_000
@@ -184,16 +185,23 @@ class Layout:
         if home not in self.borrowers.read:
             partition = self.repositories / str(parse_partition_id(home))
             for name in _names(partition):
-                self.borrowers.note(name, lenders_of(partition / name))
+                if (lenders := readable_lenders_of(partition / name)) is None:
+                    self.borrowers.note_unknown(name)
+                else:
+                    self.borrowers.note(name, lenders)
             self.borrowers.read.add(home)
 
     def has_dependents(self, key: ReplicaKey) -> bool:
-        """Whether another directory of this node shares the replica's objects through its alternates."""
+        """Whether another directory of this node shares the replica's objects through its alternates.
+
+        One that cannot be read may, until it is set aside: a bad sector is to hold nothing up for ever.
+        """
         self.read_borrowers(key.home)
         partition = self.repository(key).parent
         forks = (partition / name for name in self.borrowers.of(key.repository) if name != key.repository)
         aside = (self.damaged / name for name in _names(self.damaged))
-        return any(key.repository in lenders_of(other) for other in chain(forks, aside))
+        is_shared = any(lenders is None or key.repository in lenders for lenders in map(readable_lenders_of, forks))
+        return is_shared or any(key.repository in (readable_lenders_of(copy) or ()) for copy in aside)
 
     def alternate_lines(self, key: ReplicaKey, parent: Path) -> str:
         """The `objects/info/alternates` that leads from a replica to `parent`, a git directory.
@@ -217,6 +225,13 @@ def alternates_of(repository: Path) -> list[Path]:
 def lenders_of(repository: Path) -> list[str]:
     """Names of the directories whose objects a repository shares. Each is a node's only one, however the way to it is spelled."""
     return [objects.parent.name for objects in alternates_of(repository)]
+
+
+def readable_lenders_of(repository: Path) -> list[str] | None:
+    """The same; None where the disk cannot give that."""
+    with unless_unreadable():
+        return lenders_of(repository)
+    return None
 
 
 def skeleton_files(object_format: str) -> dict[str, bytes]:

@@ -26,8 +26,7 @@ from typing import Final
 from meshnode.base.errors import Corrupt
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.deferred_files import DeferredFiles, Join
-from meshnode.git.disk.durable import NotTaken
-from meshnode.git.disk.files import add_synced_directory, read_file
+from meshnode.git.disk.files import add_synced_directory, is_unreadable, read_file
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState, fold_entries, fold_files
 from meshnode.git.disk.redo_files import STATE, Put, redo_files, write_files, write_replica
@@ -164,8 +163,8 @@ class RedoLog:
         self._void(key)
 
     @contextmanager
-    def leaving(self, key: ReplicaKey) -> Iterator[None]:
-        """`release` a damaged replica that leaves its place inside. What an I/O error keeps from being written is lost once it has left."""
+    def leaving(self, key: ReplicaKey) -> Iterator[Files]:
+        """`release` a damaged replica that leaves its place inside. Where an I/O error forbids that, it takes along what the log says of it."""
         try:
             self.release(key)
         except OSError as error:
@@ -173,10 +172,10 @@ class RedoLog:
             if key not in self.unreadable:
                 raise
         else:
-            yield
+            yield {}
             return
         with self.deferred.writing(key):
-            yield
+            yield fold_entries(self._segments.entries_of(key)).get(key, {})
             self.deferred.drop(key)
             with self._lock_of(key):
                 self._end(key)
@@ -287,7 +286,7 @@ class RedoLog:
                     self.deferred.give_up(key, error)
 
     def _note_hindrance(self, key: ReplicaKey, error: OSError) -> None:
-        if error.errno == errno.EIO and not isinstance(error, NotTaken):
+        if is_unreadable(error):
             self.unreadable[key] = error
 
     # ------------------------------------------------------------ inside

@@ -135,6 +135,11 @@ class Segments:
         with self._lock:
             return {name for segment in self._all for name in segment.names.get(key, ())}
 
+    def entries_of(self, key: ReplicaKey) -> list[Entry]:
+        """Those of a replica that were acted on, oldest first, while it has no step."""
+        with self._lock:
+            return [entry for segment in self._all for entry in segment.acted_on() if entry[0] == key]
+
     def has_gap(self) -> bool:
         """Whether an entry that was acted on may never be durable. None is taken then, until its file is removed."""
         return self._has_failed and any(segment.has_failed and segment.synced < segment.owed for segment in self._all)

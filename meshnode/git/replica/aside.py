@@ -10,6 +10,7 @@ leads on to it takes its place, which is no replica.
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -17,8 +18,18 @@ from meshnode.base.errors import Corrupt, MeshError, RepositoryNotFound
 from meshnode.base.ids import parse_partition_id, parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import read_file, sync_directory, sync_tree, write_durable
-from meshnode.git.disk.layout import Layout, alternates_of, lenders_of, object_format_of, write_skeleton
+from meshnode.git.disk.files import read_file, sync_directory, sync_tree, unless_unreadable, write_durable
+from meshnode.git.disk.layout import (
+    Layout,
+    alternates_of,
+    lenders_of,
+    object_format_of,
+    readable_lenders_of,
+    write_skeleton,
+)
+from meshnode.git.disk.redo_entries import Files, fold_entries, format_entry, parse_entries
+from meshnode.git.disk.redo_files import redo_files
+from meshnode.git.disk.redo_syncs import sync_names
 from meshnode.git.replica.creation import install
 from meshnode.git.replica.description import describe_replica
 from meshnode.git.replica.removal import empty_trash
@@ -31,8 +42,8 @@ _ASIDE_MAX: Final = 1_000
 """Damaged copies of one replica; long before that somebody has looked."""
 
 
-def move_aside(layout: Layout, key: ReplicaKey, reason: str) -> Path:
-    """Move a damaged replica to `damaged/` and keep it there; where it is now.
+def move_aside(layout: Layout, key: ReplicaKey, reason: str, logged: Files | None = None) -> Path:
+    """Move a damaged replica to `damaged/` and keep it there, beside what was `logged` and it may lack; where it is now.
 
     Forks that read its objects find a directory in its place that leads to them, which is no replica.
     The caller holds the partition's lock. Raises RepositoryNotFound.
@@ -41,12 +52,19 @@ def move_aside(layout: Layout, key: ReplicaKey, reason: str) -> Path:
     if not is_there(source):
         raise RepositoryNotFound("no replica to set aside", repository=key.repository)
     target = _free_place(layout, key)
-    durable.make_directory(source / "mesh")
-    write_durable(source / "mesh" / _REASON, f"{reason}\n".encode())
-    shared = alternates_of(source)
-    if shared:
-        lines = "".join(f"{path}\n" for path in shared)
-        write_durable(source / "objects" / "info" / "alternates", os.fsencode(lines))
+    entry = _entry_of(target)
+    if logged:
+        write_durable(entry, format_entry(key, [*logged.values()], entry.name))
+    elif is_there(entry):  # that of a copy which somebody has deleted
+        durable.unlink(entry)
+        sync_directory(entry.parent)
+    with unless_unreadable():
+        durable.make_directory(source / "mesh")
+        write_durable(source / "mesh" / _REASON, f"{reason}\n".encode())
+    with unless_unreadable():
+        if shared := alternates_of(source):
+            lines = "".join(f"{path}\n" for path in shared)
+            write_durable(source / "objects" / "info" / "alternates", os.fsencode(lines))
     stand_in = _make_stand_in(layout, key, source, target) if layout.has_dependents(key) else None
     durable.rename(source, target)
     if stand_in is not None:
@@ -54,6 +72,21 @@ def move_aside(layout: Layout, key: ReplicaKey, reason: str) -> Path:
     sync_directory(source.parent)
     sync_directory(target.parent)
     return target
+
+
+def _entry_of(copy: Path) -> Path:
+    return copy.with_name(f"redo-{copy.name}")
+
+
+def _catch_up(copy: Path) -> None:
+    """Write what the redo log could not, where there is such. Raises Corrupt."""
+    entry = _entry_of(copy)
+    if (data := read_file(entry)) is not None:
+        for files in fold_entries(parse_entries(data, entry.name)).values():
+            redo_files(copy, files, is_anew=True)
+            sync_names(copy, files)
+        durable.unlink(entry)
+        sync_directory(entry.parent)
 
 
 def _make_stand_in(layout: Layout, key: ReplicaKey, copy: Path, place: Path) -> Path:
@@ -78,10 +111,9 @@ def tidy_directories(layout: Layout) -> None:
 
 def _set_aside_ns(copy: Path) -> int:
     """When a copy was set aside; the last one leads on to those before it."""
-    try:
+    with suppress(FileNotFoundError, NotADirectoryError), unless_unreadable():
         return (copy / "mesh" / _REASON).stat().st_mtime_ns
-    except (FileNotFoundError, NotADirectoryError):
-        return 0
+    return 0
 
 
 def _key_of_copy(copy: Path) -> ReplicaKey | None:
@@ -93,16 +125,15 @@ def _key_of_copy(copy: Path) -> ReplicaKey | None:
 
 
 def list_aside(layout: Layout, key: ReplicaKey) -> list[AsideCopy]:
-    """The copies of a replica that were set aside and can say where they stand, the newest first."""
+    """The copies of a replica that were set aside and can say where they stand, the newest first. The caller holds its lock."""
     places = sorted(paths_in(layout.damaged, f"{key.home}-{key.repository}-*"), key=_set_aside_ns, reverse=True)
     found = []
     for place in places:
-        try:
+        with suppress(Corrupt), unless_unreadable():
+            _catch_up(place)
             account = describe_replica(place, key)
-        except Corrupt:
-            continue
-        reason = (read_file(place / "mesh" / _REASON) or b"").decode(errors="replace").strip()
-        found.append(AsideCopy(place=str(place), reason=reason, account=account))
+            reason = (read_file(place / "mesh" / _REASON) or b"").decode(errors="replace").strip()
+            found.append(AsideCopy(place=str(place), reason=reason, account=account))
     return found
 
 
@@ -159,7 +190,7 @@ def _take_packs(source: Path, target: Path) -> None:
 def _has_readers(layout: Layout, key: ReplicaKey, copy: Path) -> bool:
     """Whether a fork finds objects by the copy's place in `damaged/`."""
     others = [*layout.repository(key).parent.iterdir(), *layout.damaged.iterdir()]
-    return any(copy.name in lenders_of(other) for other in others if other != copy)
+    return any(copy.name in (readable_lenders_of(other) or ()) for other in others if other != copy)
 
 
 def _free_place(layout: Layout, key: ReplicaKey) -> Path:

@@ -57,12 +57,15 @@ def describe_disk(data: Path) -> tuple[list[ReplicaAccount], list[str]]:
     accounts: list[ReplicaAccount] = []
     unreadable: list[str] = []
     with disk_errors(), _standing_still(layout):
-        for key, files in fold_entries(read_entries(layout.redo)).items():
-            with suppress(Corrupt):  # told of as it is
-                redo_files(layout.repository(key), files)
-        for key in layout.walk_keys():
+        logged = fold_entries(read_entries(layout.redo))
+        for key in dict.fromkeys([*layout.walk_keys(), *logged]):
             try:
-                accounts.append(describe_replica(layout.repository(key), key))
+                with disk_errors():
+                    if key in logged:
+                        with suppress(Corrupt):  # told of as it is
+                            redo_files(layout.repository(key), logged[key])
+                    if layout.is_replica(key):
+                        accounts.append(describe_replica(layout.repository(key), key))
             except Corrupt as damage:
                 unreadable.append(f"{layout.repository(key)}: {damage}")
         accounts += [_account(state, recent=(), prepared=()) for state in read_tombstones(layout)]

@@ -15,7 +15,7 @@ from meshnode.base.ids import parse_repository_id
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import on_disk, remove_tree, sync_directory
-from meshnode.git.disk.layout import Layout, alternates_of, lenders_of
+from meshnode.git.disk.layout import Layout, alternates_of, readable_lenders_of
 from meshnode.git.disk.names import find_names
 from meshnode.git.replica.absent import lone_packs
 from meshnode.git.replica.exchange import end_exchanges
@@ -45,7 +45,7 @@ def remove_replica(layout: Layout, key: ReplicaKey) -> None:
     """Remove a replica's directory, durably; nothing happens where there is none."""
     path = layout.repository(key)
     if is_there(path):
-        lenders = lenders_of(path)
+        lenders = readable_lenders_of(path) or ()
         durable.rename(path, layout.place_in_trash(path))
         sync_directory(path.parent)
         layout.borrowers.forget(key.repository, lenders)

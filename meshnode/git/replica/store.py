@@ -188,7 +188,8 @@ class GitReplicaStore:
 
     async def list_aside(self, key: ReplicaKey) -> list[AsideCopy]:
         """Copies that were set aside and can say where they stand, the newest first."""
-        return await on_disk(list_aside, self._layout, key)
+        async with self._replicas.lock(key):
+            return await on_disk(list_aside, self._layout, key)
 
     async def put_back(self, key: ReplicaKey, copy: AsideCopy) -> None:
         """Give such a copy its place again. Raises RepositoryNotFound, InvariantViolated, Overloaded."""
@@ -394,8 +395,8 @@ class GitReplicaStore:
             return str(await on_disk(self._move_aside, key, reason))
 
     def _move_aside(self, key: ReplicaKey, reason: str) -> Path:
-        with self._replicas.redo.leaving(key):
-            return move_aside(self._layout, key, reason)
+        with self._replicas.redo.leaving(key) as logged:
+            return move_aside(self._layout, key, reason, logged)
 
     async def _put_back(self, key: ReplicaKey, copy: AsideCopy) -> None:
         async with self._replicas.changing(key):

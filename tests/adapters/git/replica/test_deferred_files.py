@@ -456,6 +456,23 @@ async def test_a_replica_whose_io_error_stays_is_doubted_and_takes_its_entries_a
     assert await busy.store.load(KEY) is None
     await busy.replicas.checkpoint()
     assert (busy.log(), busy.replicas.redo.is_open()) == ([], True)
+    assert await busy.store.list_aside(KEY) == []
+    busy.refuse = lambda _: 0
+    busy.start()
+    (copy,) = await busy.store.list_aside(KEY)
+    await busy.store.put_back(KEY, copy)
+    await busy.check(ALL)
+    assert list(busy.replicas.layout.damaged.iterdir()) == []
+
+
+async def test_entries_that_were_set_aside_are_not_written_into_a_later_copy(busy: Node) -> None:
+    shutil.copytree(busy.path, busy.data / "older")
+    busy.refuse = failing(errno.EIO, {"create"}, "mesh/redo.tmp")
+    shutil.rmtree(await busy.store.set_aside(KEY, "unreadable"))
+    busy.refuse = lambda _: 0
+    (busy.data / "older").rename(busy.path)
+    await busy.store.set_aside(KEY, "older")
+    assert [copy.account.generation for copy in await busy.store.list_aside(KEY)] == [WRITTEN]
 
 
 def files_of(*packs: dict) -> dict[str, FileState]:
