@@ -27,12 +27,14 @@ from meshnode.git.disk.layout import (
     readable_lenders_of,
     write_skeleton,
 )
+from meshnode.git.disk.object_stores import find_packs
 from meshnode.git.disk.redo_entries import Files, fold_entries, format_entry, parse_entries
-from meshnode.git.disk.redo_files import redo_files
+from meshnode.git.disk.redo_files import STATE, redo_files
 from meshnode.git.disk.redo_syncs import sync_names
 from meshnode.git.replica.creation import install
 from meshnode.git.replica.description import describe_replica
 from meshnode.git.replica.removal import empty_trash
+from meshnode.git.replica.state import decode_state
 from meshnode.ports import AsideCopy
 from meshnode.presence import is_directory, is_there, paths_in
 
@@ -63,7 +65,7 @@ def move_aside(layout: Layout, key: ReplicaKey, reason: str, logged: Files | Non
         write_durable(source / "mesh" / _REASON, f"{reason}\n".encode())
     with unless_unreadable():
         if shared := alternates_of(source):
-            lines = "".join(f"{path}\n" for path in shared)
+            lines = "".join(f"{path}\n" for path in shared if not _is_lost(path.parent))
             write_durable(source / "objects" / "info" / "alternates", os.fsencode(lines))
     stand_in = _make_stand_in(layout, key, source, target) if layout.has_dependents(key) else None
     durable.rename(source, target)
@@ -72,6 +74,15 @@ def move_aside(layout: Layout, key: ReplicaKey, reason: str, logged: Files | Non
     sync_directory(source.parent)
     sync_directory(target.parent)
     return target
+
+
+def _is_lost(lender: Path) -> bool:
+    """Whether it is an earlier copy whose packs cannot be listed: each replica that was led there would be damaged too."""
+    with unless_unreadable():
+        if _key_of_copy(lender) is not None:
+            find_packs(lender)
+        return False
+    return True
 
 
 def _entry_of(copy: Path) -> Path:
@@ -92,9 +103,15 @@ def _catch_up(copy: Path) -> None:
 def _make_stand_in(layout: Layout, key: ReplicaKey, copy: Path, place: Path) -> Path:
     """Make what leads the forks of `key` to its damaged copy, which is or will be at `place`."""
     stand_in = durable.make_unique_directory(layout.incoming, f"{key.repository}.")
-    write_skeleton(stand_in, object_format_of(copy), layout.alternate_lines(key, place))
+    write_skeleton(stand_in, _object_format(copy, key), layout.alternate_lines(key, place))
     sync_tree(stand_in)
     return stand_in
+
+
+def _object_format(copy: Path, key: ReplicaKey) -> str:
+    with unless_unreadable():
+        return object_format_of(copy)
+    return decode_state(read_file(copy / STATE) or b"", key).object_format
 
 
 def tidy_directories(layout: Layout) -> None:

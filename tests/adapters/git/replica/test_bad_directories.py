@@ -5,9 +5,13 @@ from __future__ import annotations
 import errno
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from meshnode.git.disk.layout import lenders_of
+from meshnode.git.disk.object_stores import shared_objects
+from meshnode.git.replica import aside
 from meshnode.git.replica.description import describe_disk
 from tests.adapters.git.replica.test_shared_objects import forked, with_a_commit
 from tests.contract.replica_fixtures import FORK, KEY, GitTestDisk, created, git_disk, source
@@ -52,6 +56,26 @@ async def test_a_replica_that_may_be_a_fork_keeps_its_neighbours_until_it_is_gon
     assert not await stores.store.drop(KEY)
     await stores.store.set_aside(FORK, "unreadable")
     assert await stores.store.drop(KEY)
+
+
+async def test_forks_are_led_to_a_copy_until_the_next_one_shows_that_it_stays_unreadable(
+    git_disk: GitTestDisk, monkeypatch
+) -> None:
+    stores = git_disk.open()
+    await forked(stores, await with_a_commit(git_disk, stores))
+    spoil(monkeypatch, git_disk.repository(KEY) / "objects")
+    first = Path(await stores.store.set_aside(KEY, "unreadable"))
+    assert lenders_of(git_disk.repository(KEY)) == [first.name]
+    second = Path(await stores.store.set_aside(KEY, "its lender is unreadable"))
+    assert list(shared_objects(git_disk.repository(FORK))) == [KEY.repository, second.name]
+
+
+async def test_forks_are_led_to_a_copy_whose_configuration_is_unreadable(git_disk: GitTestDisk, monkeypatch) -> None:
+    stores = git_disk.open()
+    await forked(stores, await with_a_commit(git_disk, stores))
+    monkeypatch.setattr(aside, "object_format_of", Mock(side_effect=OSError(errno.EIO, "")))
+    await stores.store.set_aside(KEY, "unreadable")
+    assert await stores.reader.fsck(FORK) == []
 
 
 async def test_the_other_replicas_of_the_disk_are_described(git_disk: GitTestDisk, monkeypatch) -> None:
