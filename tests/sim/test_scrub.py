@@ -508,6 +508,26 @@ def test_a_replica_under_repair_is_left_alone() -> None:
     play(story)
 
 
+@pytest.mark.parametrize("nodes", [["n2"], ["n1", "n2", "n3"]])
+@pytest.mark.parametrize("is_whole", [True, False])
+def test_a_replica_whose_disk_was_away_stays_if_all_of_it_can_be_read_again(nodes: list[str], is_whole: bool) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        key, replicas = await key_of(cluster), {node: await replica_of(cluster, node) for node in nodes}
+        for node, replica in replicas.items():
+            replica.is_unreadable = cluster.nodes[NodeId(node)].disk.is_full = True
+            assert (await scrub(cluster, node)).action.startswith("out of use")
+        if not is_whole:
+            flip_byte(replicas["n2"])
+        for node, replica in replicas.items():
+            replica.is_unreadable = cluster.nodes[NodeId(node)].disk.is_full = False
+        await cluster.clock.sleep(30_000)
+        assert [name for name, node in cluster.nodes.items() if node.disk.damaged] == ["n2"] * (not is_whole)
+        assert not (await cluster.record(NAME)).inconsistent
+        assert not any(cluster.engine(node).activity.trouble_of(key, Trouble.DAMAGED) for node in nodes)
+
+    play(story)
+
+
 def test_damage_on_a_full_disk_is_set_aside_when_there_is_room() -> None:
     """Setting aside writes a note of why. Where it found no room nobody tried again: neither served nor repaired, until the
     next start.

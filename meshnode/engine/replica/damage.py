@@ -5,6 +5,7 @@
                         no: out of use at once
     out of use --> listed, on condition that the record still believes in that replica --> its repair has ended --> set aside
                --> filled anew
+    its references answer again before that, as when a disk was away --> in use; it stays if all of it can be read
 
 Rule: the last replica that can serve is never taken away. Whoever lists itself names, in the compare-and-set, a record that
 believes in another replica; and that one has just found itself sound, so no two can go on the word of each other. Where there is none, a sound non-voter
@@ -53,6 +54,8 @@ class Removal:
     """Whether the replica was taken out of use; False: it stays."""
     kept: str = ""
     """Where the damaged copy is; "" for nowhere."""
+    is_whole: bool = False
+    """It stays because nothing is wrong with it any more."""
 
 
 class _CopyGone(Exception):
@@ -76,6 +79,8 @@ class DamagedReplicas:
     _running: dict[ReplicaKey, asyncio.Task[Removal]] = field(default_factory=dict, init=False)
     _again: dict[ReplicaKey, str] = field(default_factory=dict, init=False)
     """Replicas that were found damaged while they were looked after, and what was found last."""
+    _mute: set[ReplicaKey] = field(default_factory=set, init=False)
+    """Those whose references did not answer at the last try."""
 
     def take_out(self, key: ReplicaKey, reason: str) -> asyncio.Task[Removal]:
         """Have a damaged replica replaced, unless there is nothing better; the same task for who asks meanwhile."""
@@ -94,6 +99,7 @@ class DamagedReplicas:
     def _end(self, key: ReplicaKey, task: asyncio.Task[Removal]) -> None:
         """Look again at a replica that stays, if more was found meanwhile: that took it out of use."""
         del self._running[key]
+        self._mute.discard(key)
         reason = self._again.pop(key, None)
         if reason is not None and not task.cancelled() and task.exception() is None and not task.result().is_out:
             self.take_out(key, reason)
@@ -124,7 +130,11 @@ class DamagedReplicas:
         others = [node for node in consistent_nodes(at.record, at.partition) if node != self.site.own]
         can_answer = await self._can_answer(key, at)
         self._note(key, copy, reason, is_serving=can_answer)
-        if can_answer:
+        if not can_answer:
+            self._mute.add(key)
+        elif key in self._mute and await self._has_recovered(key):
+            return Removal(is_out=False, is_whole=True)
+        else:
             others = await self._sound_ones(key, at.record, others)
         non_voters = () if others else await self.repairer.sources.proven(at.record, at.partition)
         if not others and not await self._sound_ones(key, at.record, non_voters):
@@ -162,6 +172,18 @@ class DamagedReplicas:
             return (await look_quickly(self.site.own, self.replicas, key, at)).finding.verdict is not Verdict.DAMAGED
         except Corrupt:
             return False
+
+    async def _has_recovered(self, key: ReplicaKey) -> bool:
+        """Whether a replica that answers again is whole. It catches up meanwhile: its peers may have been as badly off."""
+        self._mute.discard(key)
+        self._again.pop(key, None)
+        self.replicas.report_behind(key, "its files can be read again")
+        seen = await self.replicas.disk.reader.inspect(key, is_deep=True)
+        if seen.state is None or seen.absent or seen.problems or key in self._again:
+            return False
+        log.warning("replica_whole_again", extra={"repository": key.repository})
+        self.activity.end_trouble(key, Trouble.DAMAGED)
+        return True
 
     async def _sound_ones(self, key: ReplicaKey, record: Record, nodes: Collection[NodeId]) -> list[NodeId]:
         """The first of the nodes to say that its replica is whole, after it has read all of it; nobody: an empty list."""

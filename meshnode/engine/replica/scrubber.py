@@ -352,6 +352,8 @@ class Scrubber:
             if self._activity.is_damaged(key):
                 return "out of use; listed and set aside as soon as catalog and disk let it be", ""
             return "in use until another replica is found to be sound", ""
+        if task.result().is_whole:
+            return "left in place and in use: all of it could be read afterwards", ""
         if not task.result().is_out:
             return "left in place and in use: no other replica is known to be sound", ""
         return "taken out and set aside; a peer's copy takes its place", task.result().kept
