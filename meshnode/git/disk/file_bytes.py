@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from typing import Final, Protocol, Self, overload
 
+from meshnode.git.disk.files import read_at
+
 BLOCK_BYTES: Final = 16 << 10
 """Read at once: the entries of a small push, or the whole index of 500 objects."""
 
@@ -53,5 +55,8 @@ class FileBytes:
             return self[place : place + 1][0]
         start, end = place.start or 0, len(self) if place.stop is None else place.stop
         if start < self._start or end > self._start + len(self._block):
-            self._block, self._start = os.pread(self._descriptor, max(BLOCK_BYTES, end - start), start), start
+            block = os.pread(self._descriptor, max(BLOCK_BYTES, end - start), start)
+            if len(block) < end - start and start + len(block) < len(self):
+                block = read_at(self._descriptor, end - start, start)
+            self._block, self._start = block, start
         return self._block[start - self._start : end - self._start]

@@ -28,7 +28,7 @@ from meshnode.git.disk.file_bytes import FileBytes
 from meshnode.git.disk.files import read_file
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.packed_file import PackedFile
-from meshnode.git.replica.packs import PackFile, open_pack
+from meshnode.git.replica.packs import PackFile, open_pack_of
 from meshnode.git.replica.ref_lock import RefLock
 
 EDITS_MAX: Final = 20
@@ -73,8 +73,9 @@ def lock_at_start(held: ExitStack, git_dir: Path, edits: Sequence[RefEdit]) -> d
 
 
 def are_brought(edits: Sequence[RefEdit], path: str, hash_bytes: int) -> bool:
-    """`are_in` of the pack in two files that have this name and a suffix."""
-    return are_in(edits, open_pack(f"{path}.pack", f"{path}.idx", hash_bytes))
+    """`are_in` of the pack in two files that have this name and a suffix. It may have lain in the journal for long."""
+    with FileBytes(f"{path}.pack") as pack, FileBytes(f"{path}.idx") as index:
+        return are_in(edits, open_pack_of(pack, index, hash_bytes))
 
 
 def are_in(edits: Sequence[RefEdit], opening: AbstractContextManager[PackFile]) -> bool:

@@ -5,7 +5,6 @@ Source: gitformat-pack(5), index version 2.
 
 from __future__ import annotations
 
-import mmap
 import os
 import struct
 from bisect import bisect_right
@@ -16,7 +15,7 @@ from typing import Final
 
 from meshnode.base.errors import Corrupt
 from meshnode.git.disk.durable import Place
-from meshnode.git.replica.packs import read_or_map
+from meshnode.git.disk.file_bytes import FileBytes
 
 NAMES_AT_ONCE: Final = 4_096
 """Of ten million objects no more are held in memory, and other threads wait a millisecond for them."""
@@ -31,17 +30,27 @@ HEAD_BYTES: Final = 8 + 256 * 4
 class _Names:
     """The ids of an open index, taken from the first one on."""
 
-    def __init__(self, data: mmap.mmap | bytes, count: int, hash_bytes: int) -> None:
+    def __init__(self, data: FileBytes, count: int, hash_bytes: int) -> None:
         self._data, self._hash_bytes = data, hash_bytes
         self._left = range(HEAD_BYTES, HEAD_BYTES + count * hash_bytes, hash_bytes)
 
     def take(self, last: bytes | None = None) -> Iterator[tuple[bytes, ...]]:
         """Yield those that are left, up to `last` where that is given, some at a time."""
         data, length, left = self._data, self._hash_bytes, self._left
-        count = len(left) if last is None else bisect_right(left, last, key=lambda at: data[at : at + length])
+        count = len(left) if last is None else self._count_up_to(last)
         self._left = left[count:]
         for first in range(0, count, NAMES_AT_ONCE):
-            yield struct.Struct(f"{length}s" * min(NAMES_AT_ONCE, count - first)).unpack_from(data, left[first])
+            some = struct.Struct(f"{length}s" * min(NAMES_AT_ONCE, count - first))
+            yield some.unpack(data[left[first] : left[first] + some.size])
+
+    def _count_up_to(self, last: bytes) -> int:
+        def name_at(place: int) -> bytes:
+            return self._data[place : place + self._hash_bytes]
+
+        left, near = self._left, 1
+        while near < len(left) and name_at(left[near - 1]) <= last:  # from the front, where one read has them all
+            near *= 2
+        return bisect_right(left[:near], last, key=name_at)
 
 
 def pack_names(index: Place, hash_bytes: int) -> Iterator[bytes]:
@@ -78,7 +87,7 @@ def _in_order(pieces: Iterator[tuple[bytes, ...]], index: Place) -> Iterator[tup
         yield piece
 
 
-def count_in(head: mmap.mmap | bytes, index: Place) -> int:
+def count_in(head: bytes, index: Place) -> int:
     """How many objects an index names that begins so. Raises Corrupt."""
     if len(head) < HEAD_BYTES or head[: len(_MAGIC)] != _MAGIC:
         raise Corrupt("pack index is cut short or of an unknown version", path=os.path.basename(index))
@@ -87,15 +96,8 @@ def count_in(head: mmap.mmap | bytes, index: Place) -> int:
 
 @contextmanager
 def _opened(index: Place, hash_bytes: int) -> Iterator[_Names]:
-    try:
-        data = read_or_map(index)
-    except ValueError:
-        data = b""
-    try:
-        count = count_in(data, index)
+    with FileBytes(os.fspath(index)) as data:
+        count = count_in(data[:HEAD_BYTES], index)
         if len(data) < HEAD_BYTES + count * (hash_bytes + 8) + 2 * hash_bytes:
             raise Corrupt("pack index is cut short", path=os.path.basename(index))
         yield _Names(data, count, hash_bytes)
-    finally:
-        if isinstance(data, mmap.mmap):
-            data.close()

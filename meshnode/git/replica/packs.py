@@ -282,11 +282,11 @@ def _number_at(data: Sliceable, place: int) -> int:
 
 @contextmanager
 def open_pack(pack: Place, index: Place, hash_bytes: int) -> Iterator[PackFile]:
-    """Open a pack and its index. Raises Corrupt where they are damaged; both were checked when they came in."""
+    """Open a pack and its index; in the node only one that was just written, for it may be mapped. Raises Corrupt where they are damaged."""
     opened: list[mmap.mmap | bytes] = []
     try:
         for path in (pack, index):
-            opened.append(read_or_map(path))  # noqa: PERF401 - the first one is closed where the second one fails
+            opened.append(_read_or_map(path))  # noqa: PERF401 - the first one is closed where the second one fails
         with open_pack_of(opened[0], opened[1], hash_bytes) as found:
             yield found
     except ValueError as error:
@@ -315,7 +315,7 @@ class open_pack_of:  # noqa: N801 - used as a function is, a dozen times for a w
             raise Corrupt("pack or index is cut short") from error
 
 
-def read_or_map(path: Place) -> mmap.mmap | bytes:
+def _read_or_map(path: Place) -> mmap.mmap | bytes:
     """Raises ValueError: the file is empty."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
