@@ -156,7 +156,7 @@ class NodeParts:
                 make_peers=self._make_peers,
                 remotes=self.remotes,
                 disk_space=self.replicas.reserve.look,
-                disk_beat=Pulse(config.node.data, lambda: self.replicas.redo.syncs.failure).beat,
+                disk_beat=Pulse(self.replicas.layout, lambda: self.replicas.redo.syncs.failure).beat,
                 catalog_ping=catalog.ping if isinstance(catalog, RemoteCatalog) else None,
                 positions=self._positions,
                 note_read_replicas=self._note_read_replicas,

@@ -143,7 +143,7 @@ def a_second_sync_that_is_believed() -> None:
 
 def a_start_that_redoes_nothing() -> None:
     """The log is emptied unread."""
-    _put(redo_log, redo_files=lambda *_: None)
+    _put(redo_log, redo_replica=lambda *_: None)
 
 
 def a_start_that_tidies_nothing() -> None:

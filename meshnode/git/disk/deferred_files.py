@@ -22,7 +22,7 @@ from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState, fold_files
-from meshnode.git.disk.redo_files import redo_files, write_files
+from meshnode.git.disk.redo_files import redo_replica, write_files
 from meshnode.git.disk.redo_segments import Segment, Segments
 
 log = logging.getLogger("meshnode.git")
@@ -168,12 +168,11 @@ class DeferredFiles:
         self.lost.add(key)
 
     def _write(self, key: ReplicaKey, files: Files) -> None:
-        top = self._layout.repository(key)
         try:
             try:
-                write_files(top, files, {})
+                write_files(self._layout.repository(key), files, {})
             except OSError:  # perhaps only something left over in the way
-                redo_files(top, files)
+                redo_replica(self._layout, key, files)
         except Corrupt as error:
             self.give_up(key, error)
 

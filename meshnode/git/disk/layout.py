@@ -32,8 +32,11 @@ Source: gitrepository-layout(5).
 
 from __future__ import annotations
 
+import errno
 import os
+import weakref
 from collections.abc import Container, Iterator
+from contextlib import suppress
 from functools import lru_cache
 from itertools import count
 from pathlib import Path
@@ -71,6 +74,7 @@ _CONFIG: Final = """\
 \tmissingSpaceBeforeDate = ignore
 \tzeroPaddedFilemode = ignore
 """
+DISPLACED: Final = "the data directory is not the one that the node has started with"
 _SHA256: Final = "[extensions]\n\tobjectformat = sha256\n"
 
 
@@ -96,8 +100,22 @@ class Layout:
         self.touched = self.data / "touched"
         self.node_lock = self.data / "lock"
         self.borrowers = Borrowers()
+        self._place = -1
         self._repository = lru_cache(PATHS_KEPT)(self._make_repository)
         self._inside = lru_cache(INSIDE_KEPT)(self._make_inside)
+
+    def note_place(self) -> None:
+        """Remember which directory the paths lead to now. It is held: on overlayfs or FUSE only that keeps its number."""
+        self._place = os.open(self.redo, os.O_PATH | os.O_CLOEXEC)
+        weakref.finalize(self, os.close, self._place)
+
+    def check_place(self) -> None:
+        """Raises OSError where they lead elsewhere, as when a volume was unmounted: what seems gone is not, and nothing belongs there."""
+        if self._place >= 0:
+            with suppress(FileNotFoundError):
+                if os.path.samestat(self.redo.stat(), os.fstat(self._place)):
+                    return
+            raise OSError(errno.ESTALE, DISPLACED, str(self.data))
 
     def repository(self, key: ReplicaKey) -> Path:
         """A replica's directory, which is its git directory."""

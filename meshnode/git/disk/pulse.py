@@ -11,23 +11,23 @@ import os
 import tempfile
 from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 from typing import IO, Final
 
+from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.threads import Threads
 
 _BLOCK: Final = bytes(4096)
-BROKEN: Final = frozenset({errno.EIO, errno.EROFS})
+BROKEN: Final = frozenset({errno.EIO, errno.EROFS, errno.ESTALE})
 """What says that the disk takes no write of anybody. A lack of room or of descriptors does not."""
 
 
 class Pulse:
     """One beat at a time."""
 
-    def __init__(self, directory: Path, failure: Callable[[], OSError | None] = lambda: None) -> None:
+    def __init__(self, layout: Layout, failure: Callable[[], OSError | None] = lambda: None) -> None:
         """`failure` tells of other files that the disk did not take, until they were written anew."""
         self._failure = failure
-        self._directory = directory
+        self._layout = layout
         self._threads = Threads("pulse")
         self._file: IO[bytes] | None = None
 
@@ -37,14 +37,15 @@ class Pulse:
 
     def _write(self) -> str:
         try:
+            self._layout.check_place()
             if self._file is None:
-                self._file = tempfile.TemporaryFile(buffering=0, dir=self._directory)  # noqa: SIM115 - for all beats
+                self._file = tempfile.TemporaryFile(buffering=0, dir=self._layout.data)  # noqa: SIM115 - for all beats
             os.pwrite(self._file.fileno(), _BLOCK, 0)
             os.fdatasync(self._file.fileno())
         except OSError as error:
             self._close()  # a file system that is mended may want nothing of its old files
             if error.errno in BROKEN:
-                return os.strerror(error.errno)
+                return error.strerror or os.strerror(error.errno)
         failure = self._failure()
         return "" if failure is None else f"files could not be synced: {failure.strerror}"
 

@@ -13,8 +13,10 @@ from pathlib import Path
 from typing import Final
 
 from meshnode.base.errors import Corrupt
+from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import add_synced_directory, read_at, sync_file, write_new
+from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState
 from meshnode.presence import is_directory, is_file, is_link, is_there, paths_in
 
@@ -77,6 +79,15 @@ def redo_files(top: Path, files: Files, *, is_anew: bool = False) -> None:
         raise Corrupt(
             "a file cannot be made what the log says", cause=error.strerror, path=str(error.filename or "")
         ) from error
+
+
+def redo_replica(layout: Layout, key: ReplicaKey, files: Files, *, is_anew: bool = False) -> None:
+    """`redo_files` of a running node, for which a replica is damaged only in the data directory that has the log."""
+    layout.check_place()
+    try:
+        redo_files(layout.repository(key), files, is_anew=is_anew)
+    finally:
+        layout.check_place()
 
 
 def _redo_files(top: Path, files: Files, *, is_anew: bool) -> None:

@@ -29,7 +29,7 @@ from meshnode.git.disk.deferred_files import DeferredFiles, Join
 from meshnode.git.disk.files import add_synced_directory, is_unreadable, read_file
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState, fold_entries, fold_files
-from meshnode.git.disk.redo_files import STATE, Put, redo_files, write_files, write_replica
+from meshnode.git.disk.redo_files import STATE, Put, redo_replica, write_files, write_replica
 from meshnode.git.disk.redo_segments import Segment, Segments, read_entries
 from meshnode.git.disk.redo_syncs import FileSyncs, sync_names
 
@@ -54,7 +54,7 @@ class RedoLog:
         """Whether no older program, which would not read the log, may come to the directory."""
         self.syncs: Final = FileSyncs(layout)
         """After its `failure` the log takes no steps, and no replica is released, until a checkpoint has mended the files."""
-        self._segments = Segments(layout.redo)
+        self._segments = Segments(layout)
         self.deferred: Final = DeferredFiles(layout, self._segments, join)
         """Objects, references and history of a replica that is in here must not be read before `write_deferred`."""
         self.unreadable: Final[dict[ReplicaKey, OSError]] = {}
@@ -212,6 +212,7 @@ class RedoLog:
     def recover(self) -> None:
         """Bring what the last run logged into the files, before anything else looks at them. Raises Corrupt."""
         add_synced_directory(self._layout.redo)
+        self._layout.note_place()
         self.syncs.open()
         self._unwritten = fold_entries(read_entries(self._layout.redo))
         self._begun = set(self._unwritten)
@@ -281,7 +282,7 @@ class RedoLog:
                 raise OSError(errno.EAGAIN, "a replica has changed meanwhile")
             if self.holds(key):
                 try:
-                    redo_files(self._layout.repository(key), files, is_anew=True)
+                    redo_replica(self._layout, key, files, is_anew=True)
                 except Corrupt as error:
                     self.deferred.give_up(key, error)
 
@@ -312,6 +313,7 @@ class RedoLog:
             return
         self._begun.add(key)
         if STATE in unwritten:
+            self._layout.check_place()
             write_replica(self._layout.repository(key), unwritten)
         else:
             write_files(self._layout.repository(key), unwritten, locks)
@@ -321,7 +323,7 @@ class RedoLog:
         self._begun.add(key)
         self._on_redo(key)
         try:
-            redo_files(self._layout.repository(key), self._unwritten[key])
+            redo_replica(self._layout, key, self._unwritten[key])
         except Corrupt as error:  # what that means is found as other damage is
             log.warning("replica_not_redone", extra={"repository": key.repository, "error": str(error)})
         self._end(key)

@@ -24,6 +24,7 @@ from meshnode.base.structs import struct
 from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import sync_directory
+from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Entry, Files, FileState, format_entry, parse_entries
 from meshnode.presence import paths_in
 
@@ -86,8 +87,9 @@ class Step:
 class Segments:
     """The files in one directory, for several threads."""
 
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
+    def __init__(self, layout: Layout) -> None:
+        self._layout = layout
+        self._directory = layout.redo
         self._all: tuple[Segment, ...] = ()
         self._current: Segment | None = None
         self._has_spare = False
@@ -245,6 +247,7 @@ class Segments:
                 self.sync(segment, segment.owed)
 
     def _begin(self) -> Segment:
+        self._layout.check_place()
         self.sync_lazy()  # or the disk might keep an entry and lose the one that it goes on from
         number = int(self._all[-1].path.name.partition("-")[0]) + 1 if self._all else 1
         path = self._directory / f"{number:012}-{secrets.token_hex(16)}"

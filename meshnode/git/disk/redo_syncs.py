@@ -98,6 +98,7 @@ class FileSyncs:
             raise durable.NotTaken(failure.errno, failure.strerror, failure.filename)
         try:
             yield
+            self._layout.check_place()
         except durable.NotTaken as error:
             self.failure = error
             raise

@@ -282,6 +282,7 @@ class ReplicaFiles:
 
     def begin_change(self, key: ReplicaKey) -> None:
         """Tell the next start that the replica is being changed, and `release` it. Waits for the disk."""
+        self.layout.check_place()
         self.last_run.mark(key)
         self.redo.release(key)
 

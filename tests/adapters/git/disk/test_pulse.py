@@ -8,13 +8,14 @@ from pathlib import Path
 
 import pytest
 
+from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.pulse import Pulse
 
 
 async def test_each_beat_is_synced_and_none_leaves_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced: list[os.stat_result] = []
     monkeypatch.setattr(os, "fdatasync", lambda descriptor: synced.append(os.fstat(descriptor)))
-    pulse = Pulse(tmp_path)
+    pulse = Pulse(Layout(tmp_path))
     assert [await pulse.beat() for _ in range(3)] == ["", "", ""]
     assert [(one.st_nlink, one.st_size) for one in synced] == [(0, 4096)] * 3
 
@@ -29,7 +30,7 @@ async def test_only_what_fails_every_write_is_told_and_only_while_it_lasts(
     def fail(_: int) -> None:
         raise OSError(code, os.strerror(code))
 
-    pulse = Pulse(tmp_path)
+    pulse = Pulse(Layout(tmp_path))
     with monkeypatch.context() as patch:
         patch.setattr(os, "fdatasync", fail)
         assert await pulse.beat() == told
@@ -38,5 +39,5 @@ async def test_only_what_fails_every_write_is_told_and_only_while_it_lasts(
 
 async def test_files_that_are_yet_to_be_written_anew_are_told_though_the_beat_is_taken(tmp_path: Path) -> None:
     failures = [None, OSError(errno.ENOSPC, "No space left on device")]
-    pulse = Pulse(tmp_path, failures.pop)
+    pulse = Pulse(Layout(tmp_path), failures.pop)
     assert [await pulse.beat() for _ in range(2)] == ["files could not be synced: No space left on device", ""]

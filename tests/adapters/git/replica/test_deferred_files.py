@@ -7,10 +7,11 @@ import errno
 import shutil
 import threading
 from collections.abc import AsyncIterator
+from functools import partial
 
 import pytest
 
-from meshnode.base.errors import Corrupt, Hindered, Overloaded, ReplicaBehind
+from meshnode.base.errors import Corrupt, Hindered, MeshError, Overloaded, ReplicaBehind
 from meshnode.base.ids import Generation, RoundId
 from meshnode.base.waits import note_left_alone
 from meshnode.config import OperationSettings, PushSettings
@@ -18,6 +19,7 @@ from meshnode.engine.write.recipe_context import Base, RecipeContext
 from meshnode.git.build.workshop import GitWorkshops
 from meshnode.git.disk import deferred_files, redo_entries
 from meshnode.git.disk.durable import Change
+from meshnode.git.disk.pulse import Pulse
 from meshnode.git.disk.redo_entries import FileState
 from meshnode.git.process.object_pool import ObjectPool
 from meshnode.git.read.revisions import GitRevisions
@@ -32,7 +34,7 @@ from meshnode.git.replica.packs import REF_DELTA, open_pack_of
 from meshnode.git.replica.small_steps import CROWD
 from tests.adapters.git.replica.test_small_steps import Node, failing, node
 from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
-from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE
+from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, created
 from tests.crash.verify import git, stock_refs
 
 __all__ = ["node"]
@@ -463,6 +465,25 @@ async def test_a_replica_whose_io_error_stays_is_doubted_and_takes_its_entries_a
     await busy.store.put_back(KEY, copy)
     await busy.check(ALL)
     assert list(busy.replicas.layout.damaged.iterdir()) == []
+
+
+@pytest.mark.parametrize("is_older_there", [False, True])
+async def test_nothing_is_lost_or_written_elsewhere_while_the_volume_is_away(busy: Node, is_older_there: bool) -> None:
+    away = busy.data.rename(busy.data.with_name(f"{busy.data.name}-away"))
+    (busy.data / ("redo" * is_older_there)).mkdir(parents=True)
+    there = set(busy.data.rglob("*"))
+    with pytest.raises(ReplicaBehind):
+        await busy.stores.reader.snapshot(KEY)
+    await busy.replicas.checkpoint()
+    for is_logged in (True, False):
+        busy.replicas.redo.is_allowed = partial(bool, is_logged)
+        with pytest.raises(MeshError, match="not the one that the node has started with"):
+            await created(busy.stores, FORK)
+    assert "not the one" in await Pulse(busy.replicas.layout).beat()
+    assert set(busy.data.rglob("*")) == there
+    shutil.rmtree(busy.data)
+    away.rename(busy.data)
+    await busy.check(ALL)
 
 
 async def test_entries_that_were_set_aside_are_not_written_into_a_later_copy(busy: Node) -> None:
