@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from functools import partial
 from typing import Final
 
 from meshnode.app.backup_process import BackupProcess
@@ -27,6 +26,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import NodeId
 from meshnode.config.live import LiveSettings
 from meshnode.core.keys import BACKUP_RUNNER
+from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.cut_off import CutOff
 from meshnode.engine.ground.duty_lease import DutyLease
 from meshnode.engine.ground.round_trips import RoundTrips
@@ -88,7 +88,7 @@ class RunningNode:
         engine.activity.count_with(lambda: self._http.requests_in_flight if self._http else 0)
         engine.activity.wait_for(lambda: self._http.git_requests_in_flight if self._http else 0)
         await self._http.start()
-        engine.supervisor.keep("checkpoints", partial(parts.replicas.checkpoint_forever, engine.scrubber.doubt))
+        engine.supervisor.keep("checkpoints", lambda: parts.replicas.checkpoint_forever(self._doubt))
         recovery = engine.supervisor.spawn("recovery", engine.recover())
         waiting = engine.supervisor.spawn("recovery-stop", stopping.wait())
         await asyncio.wait({recovery, waiting}, return_when=asyncio.FIRST_COMPLETED)
@@ -108,6 +108,10 @@ class RunningNode:
         parts.rotation.start()
         engine.supervisor.keep("own-address", self._make_own_address().settle)
         engine.supervisor.keep("backups", self._make_backup_schedule(round_trips).run_forever)
+
+    def _doubt(self, key: ReplicaKey, reason: str) -> None:
+        if self._rpc is not None:  # before that it is not known whether the catalog can be believed
+            self._parts.engine.scrubber.doubt(key, reason)
 
     async def drain(self) -> None:
         """Finish what is in flight, take nothing new. One part after the other, all within `limits.drain_ms` and a moment."""

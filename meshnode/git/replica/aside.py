@@ -90,14 +90,15 @@ def _entry_of(copy: Path) -> Path:
 
 
 def _catch_up(copy: Path) -> None:
-    """Write what the redo log could not, where there is such. Raises Corrupt."""
+    """Write what the redo log could not, where there is such. A copy that is too damaged to take it is told of as it is."""
     entry = _entry_of(copy)
     if (data := read_file(entry)) is not None:
-        for files in fold_entries(parse_entries(data, entry.name)).values():
-            redo_files(copy, files, is_anew=True)
-            sync_names(copy, files)
-        durable.unlink(entry)
-        sync_directory(entry.parent)
+        with suppress(Corrupt):
+            for files in fold_entries(parse_entries(data, entry.name)).values():
+                redo_files(copy, files, is_anew=True)
+                sync_names(copy, files)
+            durable.unlink(entry)
+            sync_directory(entry.parent)
 
 
 def _make_stand_in(layout: Layout, key: ReplicaKey, copy: Path, place: Path) -> Path:
@@ -205,9 +206,10 @@ def _take_packs(source: Path, target: Path) -> None:
 
 
 def _has_readers(layout: Layout, key: ReplicaKey, copy: Path) -> bool:
-    """Whether a fork finds objects by the copy's place in `damaged/`."""
+    """Whether a fork may find objects by the copy's place in `damaged/`."""
     others = [*layout.repository(key).parent.iterdir(), *layout.damaged.iterdir()]
-    return any(copy.name in (readable_lenders_of(other) or ()) for other in others if other != copy)
+    found = (readable_lenders_of(other) for other in others if other != copy)
+    return any(lenders is None or copy.name in lenders for lenders in found)
 
 
 def _free_place(layout: Layout, key: ReplicaKey) -> Path:

@@ -8,6 +8,7 @@ import shutil
 import threading
 from collections.abc import AsyncIterator
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -484,6 +485,15 @@ async def test_nothing_is_lost_or_written_elsewhere_while_the_volume_is_away(bus
     shutil.rmtree(busy.data)
     away.rename(busy.data)
     await busy.check(ALL)
+
+
+async def test_a_copy_that_is_too_damaged_for_its_entries_is_still_an_older_one(busy: Node) -> None:
+    busy.refuse = failing(errno.EIO, {"create"}, "mesh/redo.tmp")
+    packs = Path(await busy.store.set_aside(KEY, "unreadable")) / "objects" / "pack"
+    busy.refuse = lambda _: 0
+    shutil.rmtree(packs)
+    packs.touch()
+    assert [copy.account.generation for copy in await busy.store.list_aside(KEY)] == [WRITTEN]
 
 
 async def test_entries_that_were_set_aside_are_not_written_into_a_later_copy(busy: Node) -> None:
