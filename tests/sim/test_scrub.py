@@ -528,6 +528,23 @@ def test_a_replica_whose_disk_was_away_stays_if_all_of_it_can_be_read_again(node
     play(story)
 
 
+def test_a_disk_that_spoils_every_copy_is_given_new_ones_ever_more_slowly(monkeypatch) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        async def unreadable(_key: ReplicaKey) -> None:
+            await cluster.clock.sleep(10)
+            raise Corrupt("file operation failed")
+
+        engine = cluster.engine("n2")
+        with monkeypatch.context() as patch:
+            patch.setattr(engine.replicas.disk.store, "load", unreadable)
+            await scrub(cluster, "n2")
+            await cluster.clock.sleep(120_000)
+        assert 10 < engine.activity.copies_set_aside < 20
+        await cluster.wait_until_consistent(NAME)
+
+    play(story)
+
+
 def test_damage_on_a_full_disk_is_set_aside_when_there_is_room() -> None:
     """Setting aside writes a note of why. Where it found no room nobody tried again: neither served nor repaired, until the
     next start.

@@ -26,6 +26,7 @@ from typing import Final
 
 from meshnode.base.errors import CatalogUnavailable, Corrupt, DeadlineExceeded, MeshError, Overloaded
 from meshnode.base.ids import NodeId
+from meshnode.base.lru import LruCache
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.core.record import Record, consistent_nodes
 from meshnode.core.round import ReplicaKey
@@ -42,6 +43,9 @@ log = logging.getLogger("meshnode.engine")
 
 RETRY_MS: Final = (250, 500, 1_000, 2_000, 5_000, 10_000)
 """Pauses after tries that the catalog or the disk was in the way of, or that found nobody else believed in."""
+RELAPSE_MS: Final = 60_000
+"""Copies that are replaced within this time of each other are a row. From the third on each waits as a try does."""
+_ROWS_MAX: Final = 10_000
 _LOOK_MS: Final = 250
 """Time between two looks whether a repair has ended."""
 
@@ -81,6 +85,8 @@ class DamagedReplicas:
     """Replicas that were found damaged while they were looked after, and what was found last."""
     _mute: set[ReplicaKey] = field(default_factory=set, init=False)
     """Those whose references did not answer at the last try."""
+    _rows: LruCache[ReplicaKey, tuple[int, int]] = field(default_factory=lambda: LruCache(_ROWS_MAX), init=False)
+    """How many copies of a replica were replaced in a row, and when that ends."""
 
     def take_out(self, key: ReplicaKey, reason: str) -> asyncio.Task[Removal]:
         """Have a damaged replica replaced, unless there is nothing better; the same task for who asks meanwhile."""
@@ -211,10 +217,16 @@ class DamagedReplicas:
 
     async def _replace(self, key: ReplicaKey, copy: Copy, reason: str) -> Removal:
         """Move the damaged copy away and have a peer's take its place."""
+        clock = self.site.clock
+        count, ends_ms = self._rows.get(key) or (0, 0)
+        count *= clock.monotonic_ms() < ends_ms
+        if count >= 2:  # the disk spoils each new copy too: every turn costs it room, and the catalog a write
+            await clock.sleep(RETRY_MS[min(count - 2, len(RETRY_MS) - 1)])
         while self.is_repaired(key):  # a repair that fetches on top of the damaged objects must not end in its place
-            await self.site.clock.sleep(_LOOK_MS)
+            await clock.sleep(_LOOK_MS)
         _check_here(copy)
         kept = await self.repairer.set_aside(key, reason)
+        self._rows.put(key, (count + 1, clock.monotonic_ms() + RELAPSE_MS))
         self.on_gone(key, reason)
         return Removal(is_out=True, kept=kept)
 
