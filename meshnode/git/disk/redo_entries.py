@@ -7,7 +7,7 @@
 Another name stands for the bytes that an earlier entry in the same file of the log gave that file of the replica last.
 An entry without files voids those of its replica before it. The file's name is in the checksum because a file system may show, after
 a power cut, what blocks held before: entries of a file that is gone. A file ends at the first entry that does not hold, unless a later one
-says that it was synced: that is damage, and costs no more than it has hit. "log" is how those are found; no pusher can know it.
+says that it was synced: that is damage, and only what it has hit is left out. "log" is how those are found; no pusher can know it.
 """
 
 from __future__ import annotations

@@ -78,6 +78,16 @@ async def test_forks_are_led_to_a_copy_whose_configuration_is_unreadable(git_dis
     assert await stores.reader.fsck(FORK) == []
 
 
+async def test_a_copy_that_is_put_back_leaves_a_way_for_a_fork_that_cannot_be_asked(git_disk: GitTestDisk, monkeypatch):
+    stores = git_disk.open()
+    await forked(stores, await with_a_commit(git_disk, stores))
+    await stores.store.set_aside(KEY, "unreadable")
+    (copy,) = await stores.store.list_aside(KEY)
+    spoil(monkeypatch, git_disk.repository(FORK) / "objects")
+    await stores.store.put_back(KEY, copy)
+    assert lenders_of(Path(copy.place)) == [KEY.repository]
+
+
 async def test_the_other_replicas_of_the_disk_are_described(git_disk: GitTestDisk, monkeypatch) -> None:
     stores = git_disk.open()
     await forked(stores, await with_a_commit(git_disk, stores))

@@ -496,6 +496,29 @@ async def test_a_copy_that_is_too_damaged_for_its_entries_is_still_an_older_one(
     assert [copy.account.generation for copy in await busy.store.list_aside(KEY)] == [WRITTEN]
 
 
+@pytest.mark.parametrize("is_create_logged", [False, True])
+async def test_a_death_between_the_move_and_the_log_s_word_of_it_loses_nothing(
+    busy: Node, is_create_logged: bool
+) -> None:
+    if not is_create_logged:
+        await busy.replicas.checkpoint()
+    await busy.push()
+    kept = {path: path.read_bytes() for path in busy.log()}
+    busy.refuse = failing(errno.EIO, {"create"}, "mesh/redo.tmp")
+    await busy.store.set_aside(KEY, "unreadable")
+    busy.refuse = lambda _: 0
+    assert busy.log() == [*kept]
+    for path, data in kept.items():
+        path.write_bytes(data)
+    busy.start()
+    assert (busy.path.exists(), busy.log()) == (is_create_logged, [])
+    (copy,) = await busy.store.list_aside(KEY)
+    assert copy.account.generation == ALL + 1
+    if not is_create_logged:
+        await busy.store.put_back(KEY, copy)
+    await busy.check(ALL + 1)
+
+
 async def test_entries_that_were_set_aside_are_not_written_into_a_later_copy(busy: Node) -> None:
     shutil.copytree(busy.path, busy.data / "older")
     busy.refuse = failing(errno.EIO, {"create"}, "mesh/redo.tmp")
