@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from dataclasses import replace
+
 from meshnode.base.ids import HEAD, ObjectId, RefName, RepositoryName, symbolic
 from meshnode.core.round import Round, WriteKind
 from meshnode.git.replica.inheritance import COPIED_MAX
@@ -9,6 +12,7 @@ from meshnode.git.replica.pack_parser import SmallPack
 from meshnode.git.replica.pack_writer import write_pack
 from meshnode.git.replica.packed_edits import EDITS_MIN
 from tests.contract.replica_fixtures import FORK, KEY, MAIN, SIDE, TAG, Writes
+from tests.crash.denial import denied
 from tests.crash.drawn import Story
 from tests.crash.ledger import Dropped
 from tests.crash.scenario import Scenario
@@ -229,6 +233,32 @@ class LoggedCombine(LoggedDeferred):
         assert (await site.stores.upkeep.combine(KEY, await site.stores.upkeep.packs(KEY))).removed
         site.tell(Dropped(aborted))
         await site.stores.store.discard(KEY, aborted.round_id)
+
+
+class LoggedCarry(LoggedLazily):
+    """Deferred files and an open vote cannot be written, and are carried over twice while another replica's entries go."""
+
+    async def prepare(self, site: Site) -> None:
+        await super().prepare(site)
+        self.other, first = Writes(FORK), site.objects.first
+        self.other.name = RepositoryName("other/name")
+        draft = self.other.draft(WriteKind.CREATE, {HEAD: symbolic(MAIN), MAIN: first})
+        await site.publish(self.other, await self.vote(site, first, draft))
+
+    async def act(self, site: Site) -> None:
+        objects, redo = site.objects, site.stores.replicas.redo
+        redo.deferred.after_rounds = redo.carry_from_bytes = 0
+        await self.push(site, objects.second, {MAIN: objects.second})
+        round_ = await site.vote(self.writes.update({MAIN: objects.first}))
+        with denied(site.stores.replicas.layout.repository(KEY)):
+            for tip in (objects.second, objects.third):
+                draft = replace(self.other.update({MAIN: tip}), actor=20_000 * "a")  # most of the log
+                await site.publish(self.other, await self.vote(site, tip, draft))
+                with suppress(PermissionError):
+                    redo.checkpoint()
+                assert (redo.holds(KEY), redo.holds(FORK)) == (True, False)
+        await site.publish(self.writes, round_)
+        redo.checkpoint()
 
 
 class LoggedFirstCombine(Scenario):

@@ -15,7 +15,7 @@ from meshnode.core.round import ReplicaKey, Round, decode_round
 from meshnode.git.disk import redo_log, redo_syncs
 from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import FileState
-from meshnode.git.disk.redo_segments import Segments
+from meshnode.git.disk.redo_segments import Segment, Segments
 from meshnode.git.disk.redo_syncs import FileSyncs
 from meshnode.git.replica import round_steps, store
 from meshnode.git.replica.journal import JournalRecord, drop_record, move_pack, pack_id_of, take_pack, write_record
@@ -120,6 +120,18 @@ def a_log_with_a_gap() -> None:
     _lazy_unless_in("_begin")
 
 
+def entries_that_are_not_carried_over() -> None:
+    """The log's files go while the new one that has a hindered replica's entries is in memory alone."""
+    sync = Segments.sync
+
+    def unless_carried(self: Segments, segment: Segment, end: int) -> None:
+        if inspect.stack(0)[1].function == "carry_over":
+            segment.synced = end
+        sync(self, segment, end)
+
+    _put(Segments, sync=unless_carried)
+
+
 def entries_that_are_never_void() -> None:
     """A start puts what the log says in the place of what git has written since."""
     _put(Segments, void=lambda *_: None)
@@ -176,6 +188,7 @@ PLANTED: Final[dict[str, Callable[[], None]]] = {
         a_checkpoint_that_syncs_nothing,
         a_vote_gone_before_its_apply,
         a_log_with_a_gap,
+        entries_that_are_not_carried_over,
         entries_that_are_never_void,
         a_joined_pack_that_is_not_logged,
     )

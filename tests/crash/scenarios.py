@@ -6,6 +6,7 @@ from typing import Final
 
 from tests.crash.logged import (
     LoggedBesideGit,
+    LoggedCarry,
     LoggedCombine,
     LoggedCreate,
     LoggedDeferred,
@@ -110,6 +111,7 @@ SCENARIOS: Final[dict[str, type[Scenario]]] = {
         LoggedLook,
         LoggedDrops,
         LoggedCombine,
+        LoggedCarry,
         LoggedFirstCombine,
         LoggedPacking,
         LoggedInheritance,

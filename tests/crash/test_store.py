@@ -30,6 +30,7 @@ CAUGHT = {
     "a-checkpoint-that-syncs-nothing": ("logged-pushes", "what it had voted for is lost"),
     "a-vote-gone-before-its-apply": ("logged-lazily", "what it had voted for is lost"),
     "a-log-with-a-gap": ("logged-lazily", "what it had voted for is lost"),
+    "entries-that-are-not-carried-over": ("logged-carry", "what it had voted for is lost"),
     "entries-that-are-never-void": ("logged-beside-git", "what it had voted for is lost"),
     "a-joined-pack-that-is-not-logged": ("logged-deferred", "git fsck"),
     "a-start-that-redoes-nothing": ("logged-create", "what it had voted for is lost"),

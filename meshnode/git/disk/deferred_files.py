@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections import Counter
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import field
 from typing import Final
@@ -109,10 +109,10 @@ class DeferredFiles:
             known = [part.files[name] for part in self._replicas.get(key, ()) if name in part.files]
         return known[-1].offset + len(known[-1].data or b"") if known else None
 
-    def begin_in(self, key: ReplicaKey, segments: Container[Segment]) -> bool:
-        """Whether a replica has files whose first entry lies in one of these."""
+    def is_due(self, key: ReplicaKey) -> bool:
+        """Whether a replica has files whose first entry a checkpoint has come to."""
         with self._lock:
-            return key in self._replicas and self._replicas[key][0].since in segments
+            return key in self._replicas and self._replicas[key][0].since.is_closed
 
     def add(self, key: ReplicaKey, files: Sequence[FileState], segment: Segment) -> None:
         """Take the files of an entry of the log."""

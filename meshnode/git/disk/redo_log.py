@@ -5,6 +5,7 @@
     defer       for a replica that is written all the time: the log, synced with the next step; its files follow behind that sync,
                 when somebody wants them or with the checkpoint
     checkpoint  later entries go to a new file --> all that the others name is written and synced --> they go
+    carry       a checkpoint of a long log, where a few replicas cannot take their files: their entries go into a file of their own
     mend        a checkpoint after a sync of files has failed: all that the log says is written anew, each file with a sync of its own
     start       what the log says and the files do not is written --> checkpoint
 
@@ -31,7 +32,7 @@ from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_entries import Files, FileState, fold_entries, fold_files
 from meshnode.git.disk.redo_files import STATE, Put, redo_replica, write_files, write_replica
 from meshnode.git.disk.redo_segments import Segment, Segments, read_entries
-from meshnode.git.disk.redo_syncs import FileSyncs, sync_names
+from meshnode.git.disk.redo_syncs import FileSyncs, Named, sync_names
 
 log = logging.getLogger("meshnode.git")
 
@@ -54,6 +55,8 @@ class RedoLog:
         """Whether no older program, which would not read the log, may come to the directory."""
         self.syncs: Final = FileSyncs(layout)
         """After its `failure` the log takes no steps, and no replica is released, until a checkpoint has mended the files."""
+        self.carry_from_bytes = BYTES_MAX // 4
+        """A shorter log waits as a whole for a replica that cannot take its files."""
         self._segments = Segments(layout)
         self.deferred: Final = DeferredFiles(layout, self._segments, join)
         """Objects, references and history of a replica that is in here must not be read before `write_deferred`."""
@@ -223,7 +226,7 @@ class RedoLog:
             self.checkpoint()
 
     def checkpoint(self) -> None:
-        """Make all that was logged before durable in the files, and remove its entries; after an error they stay."""
+        """Make all that was logged before durable in the files, and remove its entries; after an error those stay that are needed."""
         self._segments.close()
         self._remove_closed(may_join=False)  # which would leave an entry
 
@@ -242,22 +245,39 @@ class RedoLog:
                 self._mend()
                 return
             closed, named = self._segments.closed()
-            hindrance = None
-            for key, _ in named:
+            is_long = sum([segment.end for segment in closed]) >= self.carry_from_bytes
+            hindered = self._try_each(named, lambda key, _: self._write_due(key, may_join=may_join))
+            if is_long or not hindered:
+                if closed:
+                    self._segments.sync_lazy(but=closed)  # what these promised may be nowhere else
+                written = [one for one in named if one[0] not in hindered]
                 try:
-                    if self.deferred.begin_in(key, closed):
-                        self.deferred.write(key, may_join=may_join)
-                    if key in self._unwritten and self._since.get(key) in (None, *closed):
-                        self.redo(key, may_join=may_join)
-                except OSError as error:  # the others may do without what this one lacks
-                    self._note_hindrance(key, error)
-                    hindrance = error
-            if hindrance is not None:
-                raise hindrance
-            if closed:
-                self._segments.sync_lazy(but=closed)  # what these promised may be nowhere else
-            self.syncs.sync(named)
-            self._segments.remove(closed)
+                    self.syncs.sync(written)
+                except OSError:
+                    if not is_long or self.syncs.failure is not None:
+                        raise
+                    hindered |= self._try_each(written, lambda key, names: self.syncs.sync([(key, names)]))
+                if not hindered or self._segments.carry_over(closed, hindered):
+                    self._segments.remove(closed)
+            if hindered:
+                raise hindered.popitem()[1]
+
+    def _write_due(self, key: ReplicaKey, *, may_join: bool) -> None:
+        if self.deferred.is_due(key):
+            self.deferred.write(key, may_join=may_join)
+        if key in self._unwritten and ((since := self._since.get(key)) is None or since.is_closed):
+            self.redo(key, may_join=may_join)
+
+    def _try_each(self, named: Named, work: Callable[[ReplicaKey, Collection[str]], None]) -> dict[ReplicaKey, OSError]:
+        """What has kept work on replicas from being done: the others may do without what one lacks."""
+        hindered = {}
+        for key, names in named:
+            try:
+                work(key, names)
+            except OSError as error:
+                self._note_hindrance(key, error)
+                hindered[key] = error
+        return hindered
 
     def _mend(self) -> None:
         """Write anew all that the log says, and remove its entries."""

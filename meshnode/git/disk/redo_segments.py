@@ -25,7 +25,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import sync_directory
 from meshnode.git.disk.layout import Layout
-from meshnode.git.disk.redo_entries import Entry, Files, FileState, format_entry, parse_entries
+from meshnode.git.disk.redo_entries import Entry, Files, FileState, fold_entries, format_entry, parse_entries
 from meshnode.presence import paths_in
 
 _NAME: Final = re.compile(r"\d{12}-[0-9a-f]{32}")
@@ -48,6 +48,8 @@ class Segment:
     """Where the last entry ends that was acted on without a sync."""
     has_failed: bool = False
     """A sync has: a later one may succeed without having written what that one was to."""
+    is_closed: bool = False
+    """A checkpoint has come to it. It may be gone, and what it said of a replica carried over."""
     steps: int = 0
     """How many that it has entries of are not at their end."""
     names: dict[ReplicaKey, set[str]] = field(default_factory=dict)
@@ -192,8 +194,39 @@ class Segments:
         """The files that take no more entries and what they name, once all their steps have ended."""
         with self._lock:
             closed = [segment for segment in self._all if segment is not self._current]
+            for segment in closed:
+                segment.is_closed = True
             self._step_ended.wait_for(lambda: not any(segment.steps for segment in closed))
             return closed, [(key, set(names)) for segment in closed for key, names in segment.names.items()]
+
+    def carry_over(self, closed: Sequence[Segment], keys: Container[ReplicaKey]) -> bool:
+        """Have a new file say what `closed` ones say of some replicas, so that those can go; False where it would be over half as long.
+
+        It comes first in the log: whatever a power cut leaves of it, and of the others, ends in the same files.
+        """
+        said = fold_entries(entry for segment in closed for entry in segment.acted_on() if entry[0] in keys)
+        carried = [(key, [*files.values()]) for key, files in said.items()]
+        size = sum([len(one.data or b"") for _, files in carried for one in files])
+        if 2 * size > sum([segment.end for segment in closed]):
+            return False
+        self._layout.check_place()
+        path = self._directory / _new_name(0)
+        data = b"".join([format_entry(key, files, path.name) for key, files in carried])
+        segment = Segment(path, durable.create(path, os.O_WRONLY, 0o600), end=len(data))
+        segment.entries = [(entry, len(data)) for entry in carried]
+        with self._lock:
+            named = {key for one in closed for key in one.names}  # the others are void by now
+            segment.names = {key: {one.name for one in files} for key, files in carried if key in named}
+            self._all = (segment, *self._all)
+            self._size_bytes += len(data)
+        try:
+            durable.write(segment.descriptor, path, data)
+            self.sync(segment, len(data))
+            sync_directory(self._directory)
+        except OSError:
+            self.remove([segment])
+            raise
+        return True
 
     def remove(self, closed: Sequence[Segment]) -> None:
         """Remove what `closed` has given, durably."""
@@ -201,7 +234,7 @@ class Segments:
             is_kept = self._take_out(segment)
             sync_directory(self._directory)  # for each: one that came back alone would say what is past
             with self._lock:
-                self._all = self._all[1:]
+                self._all = tuple([one for one in self._all if one is not segment])
                 self._size_bytes -= segment.end
                 self._has_spare |= is_kept
             with segment.syncing:
@@ -250,7 +283,7 @@ class Segments:
         self._layout.check_place()
         self.sync_lazy()  # or the disk might keep an entry and lose the one that it goes on from
         number = int(self._all[-1].path.name.partition("-")[0]) + 1 if self._all else 1
-        path = self._directory / f"{number:012}-{secrets.token_hex(16)}"
+        path = self._directory / _new_name(number)
         if self._has_spare:
             self._has_spare = False
             with suppress(OSError):
@@ -271,6 +304,10 @@ def read_entries(directory: Path) -> Iterator[Entry]:
                 raise
             raise Corrupt(UNREADABLE, cause=error.strerror, path=str(path)) from error
         yield from parse_entries(data, path.name)
+
+
+def _new_name(number: int) -> str:
+    return f"{number:012}-{secrets.token_hex(16)}"
 
 
 def _files_in(directory: Path) -> list[Path]:
