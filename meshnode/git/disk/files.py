@@ -32,6 +32,7 @@ RETRY_FULL_MS: Final = 10_000
 """A full disk needs a person or a repack: retrying sooner only adds load."""
 
 _SHORT_BYTES: Final = 16 << 10
+_COPIED_BYTES: Final = 1 << 20
 _LISTED_MIN: Final = 8
 """Names in one directory from which on to list it is quicker than to try each."""
 _FULL: Final = {errno.ENOSPC, errno.EDQUOT}
@@ -171,6 +172,22 @@ def write_durable(path: Path, data: bytes | Iterable[bytes]) -> None:
     """`write_file`, and the name is durable too: two fsyncs."""
     write_file(path, data)
     sync_directory(path.parent)
+
+
+def link_or_copy(source: Place, target: Place) -> None:
+    """Have a file that never changes under a second name; nothing is synced. Linux lets nobody link another user's pack."""
+    try:
+        durable.link(source, target)
+    except OSError as error:
+        if error.errno != errno.EPERM:
+            raise
+        with Path(source).open("rb") as file:
+            descriptor = durable.create(target, os.O_WRONLY | os.O_EXCL, 0o444)
+            try:
+                while piece := file.read(_COPIED_BYTES):
+                    durable.write(descriptor, target, piece, file.tell() - len(piece))
+            finally:
+                os.close(descriptor)
 
 
 def remove_tree(path: Path) -> None:

@@ -3,7 +3,7 @@
     <data>/incoming/<repository>.check.<n>/    its references as they were, its objects by names of their own (hard links)
                                    shared/<name>/   those of the repositories it was forked from
 
-Nothing is copied, and nothing that is removed meanwhile is missed here: the space is free when the check is over. The
+Only files of another user are copied, and nothing that is removed meanwhile is missed here: the space is free when the check is over. The
 directory is worth as little after a restart as everything beside it.
 
 Source: link(2), gitrepository-layout(5).
@@ -19,7 +19,7 @@ from typing import Final
 
 from meshnode.base.ids import HEAD, RefName, RefValue, symbolic, symbolic_target
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import on_disk, remove_tree, write_new
+from meshnode.git.disk.files import link_or_copy, on_disk, remove_tree, write_new
 from meshnode.git.disk.layout import write_skeleton
 from meshnode.git.disk.object_stores import shared_objects
 from meshnode.git.replica.replica_files import ReplicaFiles
@@ -75,4 +75,4 @@ def _link_objects(objects: Path, place: Path) -> None:
         durable.make_directory(place / directory.name)
         for file in os.scandir(directory.path):
             if directory.name != "pack" or file.name.endswith((".pack", ".idx")):
-                durable.link(Path(file.path), place / directory.name / file.name)
+                link_or_copy(file.path, place / directory.name / file.name)

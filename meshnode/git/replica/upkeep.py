@@ -33,7 +33,7 @@ from meshnode.base.keyed_locks import KeyedLocks
 from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts, size_of
 from meshnode.git.disk import durable
-from meshnode.git.disk.files import disk_full, on_disk, remove_tree
+from meshnode.git.disk.files import disk_full, link_or_copy, on_disk, remove_tree
 from meshnode.git.process.failure import bad_sector_of, lacks_space
 from meshnode.git.replica.copied_packs import BYTES_MAX, OBJECTS_MAX, copy_packs
 from meshnode.git.replica.delta_search import WINDOW, DeltaSearch
@@ -313,7 +313,7 @@ def _link_packs(directory: Path, names: Sequence[str], place: Path) -> None:
     durable.make_directory(place)
     for name in names:
         for file in (f"{name}.pack", f"{name}.idx"):
-            durable.link(f"{directory}/{file}", f"{place}/{file}")
+            link_or_copy(f"{directory}/{file}", f"{place}/{file}")
 
 
 def _files_of(packs: Sequence[str]) -> list[str]:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
@@ -89,6 +90,17 @@ async def test_nothing_is_lost_reachable_or_not(tmp_path: Path, object_format: s
     assert await stores.reader.fsck(KEY) == []
     assert len({name.partition(".")[0] for name in pack_files(repository)}) == 1
     assert children() == []
+
+
+async def test_packs_of_another_user_are_checked_and_combined(git_disk: GitTestDisk, monkeypatch) -> None:
+    """As `sudo git gc` leaves them: with `fs.protected_hardlinks` they can be read and removed, and get no second name."""
+    stores = await many_packs(git_disk)
+    before = objects(git_disk.repository(KEY))
+    monkeypatch.setattr("meshnode.git.disk.files._COPIED_BYTES", 100)
+    monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.EPERM, "")))
+    assert (await stores.reader.inspect(KEY, is_deep=True)).problems == ()
+    assert (await stores.upkeep.combine(KEY, await stores.upkeep.packs(KEY))).packs_after == 1
+    assert objects(git_disk.repository(KEY)) == before
 
 
 def write_index(path: Path, names: list[bytes]) -> Path:
