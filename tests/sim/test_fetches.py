@@ -8,7 +8,15 @@ from typing import cast
 
 import pytest
 
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, PeerUnavailable
+from meshnode.base.errors import (
+    FILE_FAILED,
+    NO_GIT_NOW,
+    Corrupt,
+    InvalidRequest,
+    MeshError,
+    Overloaded,
+    PeerUnavailable,
+)
 from meshnode.base.ids import NodeId
 from meshnode.base.iterators import close
 from meshnode.catalog.memory import CatalogCall, Moment
@@ -74,7 +82,15 @@ async def fetch(cluster: MemoryCluster, replicas: dict[str, Replica], wanted: by
     return b"".join([piece async for piece in reply.body])
 
 
-@pytest.mark.parametrize("error", [Corrupt("HEAD is missing"), PeerUnavailable("gone", is_untouched=False)])
+@pytest.mark.parametrize(
+    "error",
+    [
+        Corrupt("HEAD is missing"),
+        PeerUnavailable("gone", is_untouched=False),
+        MeshError(FILE_FAILED),
+        Overloaded(NO_GIT_NOW),
+    ],
+)
 def test_a_replica_that_fails_before_it_says_anything_is_passed_over(error: MeshError) -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)

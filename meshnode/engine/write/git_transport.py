@@ -24,6 +24,7 @@ from meshnode.base.errors import (
     ReadOnly,
     ReplicaBehind,
     RepositoryNotFound,
+    is_machine_fault,
 )
 from meshnode.base.ids import Generation, NodeId
 from meshnode.base.iterators import once
@@ -396,7 +397,9 @@ class GitTransport:
             for node in nodes:
                 try:
                     return await ask(node)
-                except ELSEWHERE as error:
+                except MeshError as error:
+                    if not isinstance(error, ELSEWHERE) and not is_machine_fault(error):
+                        raise
                     if kept is not None:
                         if not kept.can_go_on():
                             raise
