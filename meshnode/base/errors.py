@@ -185,6 +185,12 @@ def is_machine_fault(error: MeshError) -> bool:
     return is_disk_full(error) or error.message in {FILE_FAILED, NO_GIT_NOW}
 
 
+def reason_of(error: MeshError) -> str:
+    """For people where there is no room for fields: the message, and why a file operation failed. It names no path."""
+    cause = error.fields.get("cause") if error.message == FILE_FAILED else None
+    return f"{error.message}: {cause}" if cause else error.message
+
+
 class TooLarge(MeshError):
     """What was asked for, or brought, is larger than may be, on every replica. Ask for, or bring, less."""
 

@@ -18,7 +18,7 @@ from dataclasses import field
 from typing import Final
 
 from meshnode.base import errors
-from meshnode.base.errors import InvalidRequest, MeshError, Overloaded
+from meshnode.base.errors import InvalidRequest, MeshError, Overloaded, reason_of
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.engine.write.pack_admission import NODE_LIMIT
 
@@ -107,7 +107,7 @@ def answer_of(error: BaseException, *, realm: str) -> Answer:
     if status in (429, 503):
         headers["Retry-After"] = str(_retry_after_s(error))
     if status == 500:
-        return Answer(status, printable(error.message), headers, is_defect=True)
+        return Answer(status, printable(reason_of(error)), headers, is_defect=True)
     return Answer(status, printable(_line(error)), headers)
 
 

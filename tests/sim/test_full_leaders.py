@@ -48,6 +48,21 @@ def test_so_is_one_for_which_its_leader_lacks_something_else(error: MeshError) -
     play(story)
 
 
+def test_where_no_leader_can_use_its_files_the_push_is_told_why_and_no_path() -> None:
+    async def fail(*_: object) -> None:
+        raise MeshError(FILE_FAILED, cause="Read-only file system", path="/secret")
+
+    async def story(cluster: MemoryCluster) -> None:
+        usual, *_ = await nodes(cluster)
+        for node in cluster.running():
+            cluster.engine(node).replicas.disk.packs.take_whole = fail
+        told = await push(cluster, usual, NAME, [(branch(1), "", oid(1))])
+        assert "file operation failed: Read-only file system" in told
+        assert "secret" not in told
+
+    play(story)
+
+
 def test_a_node_that_found_no_room_is_asked_last_by_all_for_a_while() -> None:
     async def story(cluster: MemoryCluster) -> None:
         usual, second, third = await nodes(cluster)

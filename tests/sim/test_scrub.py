@@ -12,7 +12,15 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from meshnode.base.errors import CatalogUnavailable, Corrupt, Hindered, Overloaded, PeerUnavailable, ReplicaBehind
+from meshnode.base.errors import (
+    CatalogUnavailable,
+    Corrupt,
+    Hindered,
+    MeshError,
+    Overloaded,
+    PeerUnavailable,
+    ReplicaBehind,
+)
 from meshnode.base.ids import NodeId, ObjectId, RefValue, RepositoryId, RepositoryName
 from meshnode.catalog.memory import CatalogCall
 from meshnode.config import ScrubSettings
@@ -541,6 +549,24 @@ def test_a_disk_that_spoils_every_copy_is_given_new_ones_ever_more_slowly(monkey
             await cluster.clock.sleep(120_000)
         assert 10 < engine.activity.copies_set_aside < 20
         await cluster.wait_until_consistent(NAME)
+
+    play(story)
+
+
+def test_a_scrub_that_may_not_read_the_objects_says_so(monkeypatch) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        reader = cluster.engine("n2").replicas.disk.reader
+        inspect = reader.inspect
+
+        async def unless_deep(key: ReplicaKey, *, is_deep: bool):
+            if is_deep:
+                raise MeshError("file operation failed", cause="Permission denied")
+            return await inspect(key, is_deep=False)
+
+        monkeypatch.setattr(reader, "inspect", unless_deep)
+        report = await scrub(cluster, "n2")
+        assert report.verdict is Verdict.UNFINISHED
+        assert report.findings == ("its objects could not be read: file operation failed: Permission denied",)
 
     play(story)
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from typing import Final
 
-from meshnode.base.errors import Corrupt, Fenced, InvalidRequest, MeshError, NotFound, OutcomeUnknown
+from meshnode.base.errors import Corrupt, Fenced, InvalidRequest, MeshError, NotFound, OutcomeUnknown, reason_of
 from meshnode.base.ids import HEAD, Generation, NodeId, RepositoryName, RoundId, symbolic
 from meshnode.core.default_branch import USUAL
 from meshnode.core.keys import partition_key, record_key
@@ -153,7 +153,7 @@ class DataLosses:
         except TimeoutError:
             return f"no answer within {ASK_MS} ms"
         except MeshError as error:
-            return f"no answer: {error.message}"
+            return f"no answer: {reason_of(error)}"
         try:
             async with asyncio.timeout(DEEP_MS / 1000):
                 return await self._ask(node, key, deep=True)

@@ -15,7 +15,7 @@ from contextlib import AbstractContextManager, ExitStack, aclosing, suppress
 from typing import Final, assert_never
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound
+from meshnode.base.errors import Corrupt, InvalidRequest, MeshError, ReplicaBehind, RepositoryNotFound, reason_of
 from meshnode.base.ids import Generation, NodeId, ObjectId, RepositoryId, RoundId, parse_repository_id
 from meshnode.base.waits import note_left_alone
 from meshnode.core import participant as rules
@@ -249,7 +249,7 @@ class Participant:
             await self.commit_to_end(key, round_id, generation)
         except MeshError as error:
             log.info("commit_failed_here", extra={"round": round_id, "error": str(error)})
-            self._replicas.report_behind(key, error.message)
+            self._replicas.report_behind(key, reason_of(error))
 
     async def commit_own(self, round_: Round) -> None:
         """`commit_to_end` of a round that this node has led: its writer may be back already, and wait for it."""

@@ -28,6 +28,7 @@ from meshnode.base.errors import (
     PeerUnavailable,
     ReplicaBehind,
     RepositoryNotFound,
+    reason_of,
 )
 from meshnode.base.ids import NodeId
 from meshnode.core.catalog_age import Line
@@ -261,9 +262,9 @@ class Repairer:
         except (CatalogUnavailable, InvariantViolated):
             raise
         except MeshError as error:
-            self._activity.note_trouble(key, Trouble.BLOCKED, error.message)
+            self._activity.note_trouble(key, Trouble.BLOCKED, reason_of(error))
             if any(node != self._own for node in consistent_nodes(record, at.partition)):
-                await self._list(key, at, record, error.message)
+                await self._list(key, at, record, reason_of(error))
             if isinstance(error, DeadlineExceeded):
                 raise ReplicaBehind(error.message, **error.fields) from error
             raise

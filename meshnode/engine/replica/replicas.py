@@ -22,6 +22,7 @@ from meshnode.base.errors import (
     MeshError,
     OutcomeUnknown,
     ReplicaBehind,
+    reason_of,
 )
 from meshnode.base.ids import SYMBOLIC, Generation, ObjectId, RoundId
 from meshnode.base.keyed_locks import KeyedLocks
@@ -220,8 +221,8 @@ class Replicas:
         except (Corrupt, InvariantViolated):
             raise
         except MeshError as error:
-            self.activity.note_trouble(key, Trouble.BLOCKED, error.message)
-            self._on_repair(key, error.message)
+            self.activity.note_trouble(key, Trouble.BLOCKED, reason_of(error))
+            self._on_repair(key, reason_of(error))
             raise
         self.arrivals.note(key)
         self.activity.end_trouble(key, Trouble.BLOCKED)

@@ -25,6 +25,7 @@ from meshnode.base.errors import (
     MeshError,
     Overloaded,
     RepositoryNotFound,
+    reason_of,
 )
 from meshnode.base.ids import Generation, parse_repository_id
 from meshnode.base.lru import LruCache
@@ -290,7 +291,8 @@ class Scrubber:
         except CatalogUnavailable:
             raise
         except MeshError as error:
-            look.finding = await self._find_absent(key, at) or _unapplied(error)
+            unread = Finding(Verdict.UNFINISHED, f"its objects could not be read: {reason_of(error)}")
+            look.finding = await self._find_absent(key, at) or (unread if look.generation else _unapplied(error))
         if look.problems:
             look.finding = Finding(Verdict.DAMAGED, "objects are damaged or missing")
         return look
@@ -360,4 +362,4 @@ class Scrubber:
 
 
 def _unapplied(error: MeshError) -> Finding:
-    return Finding(Verdict.UNFINISHED, f"published writes cannot be applied: {error.message}")
+    return Finding(Verdict.UNFINISHED, f"published writes cannot be applied: {reason_of(error)}")

@@ -25,6 +25,7 @@ from meshnode.base.errors import (
     InvariantViolated,
     MeshError,
     ReplicaBehind,
+    reason_of,
 )
 from meshnode.base.ids import NodeId
 from meshnode.base.quick_dataclass import dataclass
@@ -126,7 +127,7 @@ class Settling:
         except (CatalogUnavailable, Corrupt, InvariantViolated):
             raise
         except MeshError as error:
-            raise self._behind(record, error.message) from error
+            raise self._behind(record, reason_of(error)) from error
 
     async def _within_wait(self, key: ReplicaKey, record: Record) -> ReplicaState | None:
         """`within` the usual wait, or `WAIT_TURNS` where these turn out longer, as when a flood has just begun.

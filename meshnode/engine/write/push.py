@@ -16,7 +16,7 @@ from contextlib import nullcontext
 from typing import Any, Final, ParamSpec, TypeVar
 
 from meshnode.base.background import in_background
-from meshnode.base.errors import Corrupt, MeshError, OutcomeUnknown, ReplicaBehind, is_machine_fault
+from meshnode.base.errors import Corrupt, MeshError, OutcomeUnknown, ReplicaBehind, is_machine_fault, reason_of
 from meshnode.base.ids import BEGINNING, Generation, RefName, RefValue, RepositoryName
 from meshnode.core.refs import RefEdit
 from meshnode.core.round import Round, WriteKind
@@ -117,8 +117,8 @@ class PushRun:
                 self.obstacle = None if isinstance(error, Undone) else error
                 return self._protocol.format_fatal(self._push, str(error))
             log.info("push_refused", extra={"error": str(error), "repository": self._name})
-            refusal, self._errors = error.message, dict(self._unfit)  # what a draft found may have been out of date
-            messages.append(error.message)
+            refusal, self._errors = reason_of(error), dict(self._unfit)  # what a draft found may have been out of date
+            messages.append(reason_of(error))
             if isinstance(error, Corrupt) or is_machine_fault(error):  # others may have what is lost here
                 self.obstacle = ReplicaBehind(error.message, node=self._writer.site.own)
             elif isinstance(error, AGAIN):

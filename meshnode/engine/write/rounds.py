@@ -14,7 +14,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final, assert_never
 
-from meshnode.base.errors import CatalogUnavailable, Forbidden, InvalidRequest, MeshError, NotFound, Unauthenticated
+from meshnode.base.errors import (
+    CatalogUnavailable,
+    Forbidden,
+    InvalidRequest,
+    MeshError,
+    NotFound,
+    Unauthenticated,
+    reason_of,
+)
 from meshnode.base.ids import NodeId, RoundId
 from meshnode.base.moving_median import MovingMedian
 from meshnode.base.structs import struct
@@ -167,7 +175,7 @@ class _Run:
         own = self._driver.site.own
         error = asyncio.CancelledError() if voting.cancelled() else voting.exception()
         if error is not None:
-            reason = error.message if isinstance(error, MeshError) else "the vote failed here"
+            reason = reason_of(error) if isinstance(error, MeshError) else "the vote failed here"
             self._events.put_nowait(rules.VoteMissing(own, reason))
         elif (vote := voting.result()).kind is VoteKind.GRANTED:
             self._events.put_nowait(rules.VoteGranted(own))

@@ -26,6 +26,7 @@ from meshnode.base.errors import (
     Overloaded,
     ReplicaBehind,
     RepositoryNotFound,
+    reason_of,
 )
 from meshnode.base.ids import Generation, PartitionId, RefName, RefValue, RoundId
 from meshnode.base.keyed_locks import Held, Turn
@@ -199,7 +200,7 @@ class ReplicaFiles:
             except Corrupt:
                 raise
             except MeshError as error:
-                raise ReplicaBehind(UNWRITTEN, reason=error.message) from error
+                raise ReplicaBehind(UNWRITTEN, reason=reason_of(error)) from error
         return await self.load(key) if key in self.redo.deferred.lost else state
 
     async def load_state(self, key: ReplicaKey) -> ReplicaState | None:

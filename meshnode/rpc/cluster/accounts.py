@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from meshnode.base.errors import Corrupt, MeshError
+from meshnode.base.errors import Corrupt, MeshError, reason_of
 from meshnode.base.ids import NodeId
 from meshnode.core.round import ReplicaKey
 from meshnode.ports import Activity, Peers, ReplicaDescription, Replication
@@ -76,7 +76,7 @@ class Accounts:
         except Corrupt as damage:
             return Damage(f"damaged: {damage}")
         except MeshError as error:
-            return why_unanswered(error) if deep else f"no answer: {error.message}"  # that one stands in tables
+            return why_unanswered(error) if deep else f"no answer: {reason_of(error)}"  # that one stands in tables
 
     def _doing(self, key: ReplicaKey, since_ms: int) -> str:
         for repair in self._activity.repairs():

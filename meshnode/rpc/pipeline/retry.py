@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeVar
 
-from meshnode.base.errors import MeshError, PeerUnavailable
+from meshnode.base.errors import MeshError, PeerUnavailable, reason_of
 from meshnode.base.ids import NodeId
 from meshnode.ports import Membership
 
@@ -51,4 +51,4 @@ class Patience:
 def why_unanswered(error: MeshError) -> str:
     """For a person: also what the connection found, if anything."""
     detail = error.fields.get("detail")
-    return f"no answer: {error.message}" + (f" ({detail})" if detail else "")
+    return f"no answer: {reason_of(error)}" + (f" ({detail})" if detail else "")
