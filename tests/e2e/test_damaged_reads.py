@@ -12,7 +12,7 @@ import pytest
 from meshnode.v1 import commit_pb2, tree_pb2
 from tests.e2e.api.caller import Api
 from tests.e2e.cluster import Cluster, git, running_cluster
-from tests.e2e.test_scrub import VICTIM, flip, flip_a_byte_in_a_pack, push, scrub
+from tests.e2e.test_scrub import VICTIM, flip, flip_a_byte_in_a_pack, push, scrub, spoil_config
 from tests.e2e.waiting import wait_until
 
 PATH = b"pictures/first"
@@ -95,6 +95,19 @@ def test_what_a_damaged_index_hides_is_read_elsewhere(cluster, api, work, name, 
     hide(index, hidden, work)
     assert finds(api, name)
     wait_until(lambda: set(damaged.iterdir()) - before, deadline_s=30, what="the damaged copy is set aside")
+
+
+@pytest.mark.parametrize("is_clone", [False, True])
+def test_a_replica_whose_config_git_refuses_is_not_blamed_on_the_reader(cluster, api, work, name, is_clone) -> None:
+    push(cluster, name, work, "tip")
+    config = cluster.replica_path(VICTIM, name) / "config"
+    sound = config.read_bytes()
+    spoil_config(config.parent)
+    if is_clone:
+        git("clone", "--quiet", "--bare", cluster.url(VICTIM, name), str(work / "clone"))
+    else:
+        assert finds_commit(api, name)
+    wait_until(lambda: config.exists() and config.read_bytes() == sound, what="it is mended or replaced")
 
 
 def test_a_mended_fork_is_not_doubted_for_ever_for_its_deleted_parent(cluster, api, work, name, index) -> None:

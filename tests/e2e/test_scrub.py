@@ -107,6 +107,14 @@ def damage_the_history(replica: Path, _work: Path) -> None:
     history.write_bytes(data)
 
 
+def damage_the_historys_beginning(replica: Path, _work: Path) -> None:
+    flip(replica / "mesh" / "history", 40, bits=1)
+
+
+def spoil_config(replica: Path, _work: Path | None = None) -> None:
+    flip(replica / "config", 0)
+
+
 @pytest.mark.parametrize(
     "harm",
     [
@@ -118,6 +126,8 @@ def damage_the_history(replica: Path, _work: Path) -> None:
         invent_a_reference,
         move_head,
         damage_the_history,
+        damage_the_historys_beginning,
+        spoil_config,
     ],
 )
 def test_damage_is_noticed_set_aside_and_repaired(
@@ -157,7 +167,7 @@ def lose_packs(replica: Path) -> None:
         path.unlink()
 
 
-@pytest.mark.parametrize("harm", [lose_indexes, lose_packs])
+@pytest.mark.parametrize("harm", [lose_indexes, lose_packs, spoil_config])
 def test_nobody_is_refused_for_what_one_replica_has_lost(
     asked: Cluster, work: Path, harm: Callable[[Path], None]
 ) -> None:

@@ -32,6 +32,13 @@ _DAMAGE = re.compile(
     r"|bad object|inflate|repository corruption|(?m:^fatal: (?:bad tree object [0-9a-f]{40}|invalid (?:parent|commit) position|offset beyond end of pack))"
 )
 """Words of git's last message that tell of the repository; all its other ones tell of the request."""
+_BAD_CONFIG = re.compile(
+    r"^fatal: (?:bad config line \d+ in file \.?/config$|unable to access '(?:\.?/)?config': "
+    r"|bad \w+ config value '.*' for 'core\.(?:bare|filemode|logallrefupdates|repositoryformatversion)'"
+    r"|Expected git repo version |unknown repository extension|repo version is 0, but )",
+    re.MULTILINE,
+)
+"""What git says of a repository's own configuration, without the repository's path."""
 _STORED_DAMAGE = re.compile(
     r"^(?:fatal|error): ((?:packed|loose|local) object [0-9a-f]{40,64}(?= .*is corrupt$)"
     r"|(?:cannot read existing object(?: info)?|SHA1 COLLISION FOUND WITH) [0-9a-f]{40,64}"
@@ -109,6 +116,11 @@ def bad_sector_of(returncode: int | None) -> Corrupt | None:
     return Corrupt("a page of this node's replica cannot be read") if returncode == -signal.SIGBUS else None
 
 
+def has_bad_config(stderr: str, path: Path) -> bool:
+    """Whether git cannot use the configuration of the repository at `path`."""
+    return bool(_BAD_CONFIG.search(_own_words(stderr).replace(str(path), "")))
+
+
 def lacks_space(stderr: str) -> bool:
     """Whether git found the disk full."""
     return bool(_NO_SPACE.search(_own_words(stderr)))
@@ -126,7 +138,8 @@ def failure_of(what: str, returncode: int, stderr: str, path: Path) -> MeshError
     if returncode < 0:
         killed = MeshError(f"git was killed before it could {what}", signal=-returncode)
         return hindrance_of("git", returncode, "") or killed
-    if _DAMAGE.search(own[-COMPLAINT_CHARS_MAX:].replace(str(path), "")) or _UNREAD.search(own):
+    last = own[-COMPLAINT_CHARS_MAX:].replace(str(path), "")
+    if _DAMAGE.search(last) or _UNREAD.search(own) or has_bad_config(own, path):
         told = _OBJECTS_PLACE.sub("objects/", told[-2 * COMPLAINT_CHARS_MAX :])
         return Corrupt(f"git could not {what}", complaint=told[-COMPLAINT_CHARS_MAX:])
     return InvalidRequest(f"git refused to {what}", complaint=told[-COMPLAINT_CHARS_MAX:])

@@ -167,6 +167,20 @@ class History:
         with open_lines(self._path) as lines:
             return [key for line in lines.each() for key in decode_request_keys(body_of(line, self._path))]
 
+    def damage_end(self) -> int:
+        """The place behind the last damaged line, 0 for none; all are read."""
+        found = end = 0
+        with open_lines(self._path) as lines:
+            for line in lines.each():
+                end += len(line) + 1
+                found = found if is_sound(line) else end
+        return found
+
+    def forget_before(self, place: int) -> None:
+        """Hold the lines from a place on, durably."""
+        with open_lines(self._path) as lines:
+            write_durable(self._path, lines.blocks(place, lines.end))
+
     def _read_tail(self) -> tuple[int, bytes | None]:
         try:
             descriptor = os.open(self._path, os.O_RDONLY | os.O_CLOEXEC)

@@ -25,7 +25,7 @@ from meshnode.git.disk.object_stores import find_packs
 from meshnode.git.process.fsck import run_fsck
 from meshnode.git.process.queries import Queries
 from meshnode.git.process.walks import Walks
-from meshnode.git.replica.absent import absent_files
+from meshnode.git.replica.absent import absent_files, is_config_damaged
 from meshnode.git.replica.derived_files import remove_damaged_derived_files
 from meshnode.git.replica.former_lenders import leave_out_damaged
 from meshnode.git.replica.frozen import frozen
@@ -114,7 +114,7 @@ class GitReplicaReader:
                 place = await held.enter_async_context(frozen(self._replicas, state, refs))
             causes = await leave_out_damaged(self._replicas, state, place)
             problems = await self._fsck(place, ["--full"], quiet)
-            return absent + (causes + problems if problems else [])
+            return absent + await self._check_config(state) + (causes + problems if problems else [])
 
     async def inspect(self, key: ReplicaKey, *, is_deep: bool) -> Inspection:
         """What the files say now, and with `is_deep` what git says of them. Raises Corrupt."""
@@ -128,6 +128,9 @@ class GitReplicaReader:
                 if not is_deep or absent:
                     return seen
                 place = await held.enter_async_context(frozen(self._replicas, state, refs))
+            await self._check_history(key)
+            if problems := await self._check_config(state):
+                return replace(seen, problems=tuple(problems))
             git_dir = self._replicas.layout.repository(key)
             if removed := await remove_damaged_derived_files(git_dir, state.object_format):
                 log.warning("damaged_derived_files_removed", extra={"repository": key.repository, "files": removed})
@@ -182,6 +185,19 @@ class GitReplicaReader:
         async with self._replicas.lock(key):  # a pack that came or went just now was half there
             await self._replicas.write_out(key)
             return await on_disk(absent_files, git_dir) if await on_disk(is_directory, git_dir) else ()
+
+    async def _check_config(self, state: ReplicaState) -> list[str]:
+        git_dir = self._replicas.layout.repository(state.key)
+        is_damaged = await is_config_damaged(self._replicas.commands, git_dir, state.object_format)
+        return ["git cannot use the replica's config"] * is_damaged
+
+    async def _check_history(self, key: ReplicaKey) -> None:
+        history = self._replicas.history(key)
+        if await on_disk(history.damage_end):
+            async with self._replicas.lock(key):  # its end may have been written anew meanwhile
+                await self._replicas.write_out(key)
+                if await on_disk(history.damage_end):
+                    raise Corrupt("history has a damaged line")
 
     async def _check_objects(self, place: Path) -> list[str]:
         """What references lead to and is not there; then every byte of the replica's own packs and loose objects.

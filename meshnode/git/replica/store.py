@@ -31,7 +31,7 @@ from meshnode.git.replica.journal import (
     drop_strays,
 )
 from meshnode.git.replica.left_locks import remove_left_locks
-from meshnode.git.replica.mending import mend_replica
+from meshnode.git.replica.mending import mend_history, mend_replica
 from meshnode.git.replica.objects import GitPackStore
 from meshnode.git.replica.quarantine import drop_quarantine
 from meshnode.git.replica.refs import remove_all_refs
@@ -420,7 +420,9 @@ class GitReplicaStore:
     async def _mend(self, key: ReplicaKey) -> list[str]:
         async with self._replicas.lock(key):
             state = await self._replicas.load_locked(key)
-            return [] if state is None else await mend_replica(self._replicas, state)
+            if state is None:
+                return []
+            return await mend_replica(self._replicas, state) + await on_disk(mend_history, self._replicas, key)
 
     async def _purge(self, key: ReplicaKey) -> None:
         async with self._replicas.lock(key):

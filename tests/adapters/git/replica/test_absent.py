@@ -151,3 +151,58 @@ async def test_objects_that_a_look_reads_are_those_of_its_beginning(git_disk: Gi
     assert any(ObjectId(blob) in line for line in (await stores.reader.inspect(KEY, is_deep=True)).problems)
     assert SIDE not in (await stores.reader.snapshot(KEY)).refs
     assert list((git_disk.data / "incoming").iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "[core\n",
+        "\0" * 100,
+        "[core]\nbare = trud\n",
+        "[core]\nrepositoryformatversion = p\n",
+        "[core]\nrepositoryformatversion = 8\n",
+        "[core]\nrepositoryformatversion = 1\n[extensions]\nobjectfxrmat = sha256\n",
+        "[core]\nrepositoryformatversion = 1\n[extensions]\nobjectformat = sha256\n",
+        "[core]\nrepositoryformatversion = 0\n[extensions]\nobjectformat = sha256\n",
+    ],
+)
+async def test_a_config_that_git_cannot_use_is_found_and_made_again(git_disk: GitTestDisk, text: str) -> None:
+    await filled(git_disk)
+    stores, config = git_disk.open(), git_disk.repository(KEY) / "config"
+    sound = config.read_text()
+    config.write_text(text)
+    assert (await stores.reader.inspect(KEY, is_deep=True)).problems == ("git cannot use the replica's config",)
+    assert await stores.reader.fsck(KEY)
+    assert await stores.store.mend(KEY) == ["config was damaged"]
+    assert (config.read_text(), config.with_suffix(".damaged").read_text()) == (sound, text)
+
+
+async def test_what_people_add_to_a_config_stays(git_disk: GitTestDisk) -> None:
+    await filled(git_disk)
+    git("config", "pack.window", "50", git_dir=git_disk.repository(KEY))
+    stores = git_disk.open()
+    assert (await stores.reader.inspect(KEY, is_deep=True)).problems == ()
+    assert await stores.store.mend(KEY) == []
+
+
+async def test_a_damaged_line_of_the_history_is_found_and_forgotten_with_those_before(git_disk: GitTestDisk) -> None:
+    await filled(git_disk)
+    stores, history = git_disk.open(), git_disk.repository(KEY) / "mesh" / "history"
+    first, second, third = history.read_bytes().splitlines(keepends=True)
+    history.write_bytes(first + second.replace(b"refs/heads", b"refs/heeds") + third)
+    with pytest.raises(Corrupt, match="damaged line"):
+        await stores.reader.inspect(KEY, is_deep=True)
+    assert await stores.store.mend(KEY)
+    assert history.read_bytes() == third
+    seen = await git_disk.open().reader.inspect(KEY, is_deep=True)
+    assert (seen.state.generation, seen.problems) == (3, ())
+
+
+async def test_a_history_whose_last_line_is_damaged_is_left_as_it_is(git_disk: GitTestDisk) -> None:
+    await filled(git_disk)
+    stores, history = git_disk.open(), git_disk.repository(KEY) / "mesh" / "history"
+    await stores.store.load(KEY)
+    history.write_bytes(damaged := history.read_bytes()[:-2] + b"?\n")
+    with pytest.raises(Corrupt):
+        await stores.store.mend(KEY)
+    assert history.read_bytes() == damaged
