@@ -30,6 +30,7 @@ _NO_SPACE: Final = re.compile(r"No space left on device|Disk quota exceeded|Out 
 _DAMAGE = re.compile(
     r"does not appear to be a git repository|not a git repository|unable to read|unable to stream|failed to read|is corrupt"
     r"|bad object|inflate|repository corruption|(?m:^fatal: (?:bad tree object [0-9a-f]{40}|invalid (?:parent|commit) position|offset beyond end of pack))"
+    r"|(?m:^fatal: (?:un(?:terminated|expected) line in|couldn't read) \.?/packed-refs: )"
 )
 """Words of git's last message that tell of the repository; all its other ones tell of the request."""
 _BAD_CONFIG = re.compile(

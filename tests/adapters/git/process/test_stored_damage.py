@@ -81,10 +81,13 @@ def test_an_assertion_of_git_is_neither_damage_nor_a_kill(stderr, tmp_path):
             "warning: unable to access './config': Permission denied\nfatal: unable to access 'config': Permission denied\n",
             True,
         ),
+        ("fatal: unterminated line in {}/packed-refs: 503\n", True),
+        ("fatal: unexpected line in ./packed-refs: x\n", True),
+        ("fatal: couldn't read {}/packed-refs: Permission denied\n", True),
         ("fatal: bad config line 1 in file .gitmodules\n", False),
         ("fatal: bad numeric config value 'x' for 'diff.renamelimit': invalid unit\n", False),
         ("fatal: no such path a\nfatal: bad config line 1 in file ./config\n in main\n", False),
     ],
 )
-def test_only_the_replicas_own_config_is_its_damage(stderr, is_damage, tmp_path):
+def test_only_the_replicas_own_config_and_references_are_its_damage(stderr, is_damage, tmp_path):
     assert isinstance(failure_of("read objects", 128, stderr.format(tmp_path), tmp_path), Corrupt) is is_damage
