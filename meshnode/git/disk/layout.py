@@ -219,7 +219,7 @@ class Layout:
         forks = (partition / name for name in self.borrowers.of(key.repository) if name != key.repository)
         aside = (self.damaged / name for name in _names(self.damaged))
         is_shared = any(lenders is None or key.repository in lenders for lenders in map(readable_lenders_of, forks))
-        return is_shared or any(key.repository in (readable_lenders_of(copy) or ()) for copy in aside)
+        return is_shared or any(_may_borrow(copy, key) for copy in aside)
 
     def alternate_lines(self, key: ReplicaKey, parent: Path) -> str:
         """The `objects/info/alternates` that leads from a replica to `parent`, a git directory.
@@ -235,7 +235,7 @@ class Layout:
 def alternates_of(repository: Path) -> list[Path]:
     """Object directories that a repository shares, absolute."""
     objects = repository / "objects"
-    data = read_file(objects / "info" / "alternates") or b""
+    data = (read_file(objects / "info" / "alternates") or b"").partition(b"\0")[0]  # as git reads a damaged one
     lines = map(os.fsdecode, data.splitlines())
     return [Path(os.path.normpath(objects / line)) for line in lines if line and not line.startswith("#")]
 
@@ -246,10 +246,19 @@ def lenders_of(repository: Path) -> list[str]:
 
 
 def readable_lenders_of(repository: Path) -> list[str] | None:
-    """The same; None where the disk cannot give that."""
-    with unless_unreadable():
+    """The same; None where the disk cannot give that, or it is another user's."""
+    with suppress(PermissionError), unless_unreadable():
         return lenders_of(repository)
     return None
+
+
+def _may_borrow(copy: Path, key: ReplicaKey) -> bool:
+    try:
+        with unless_unreadable():
+            return key.repository in lenders_of(copy)
+    except PermissionError:
+        return True
+    return False
 
 
 def skeleton_files(object_format: str) -> dict[str, bytes]:

@@ -134,5 +134,5 @@ def _parents(layout: Layout, key: ReplicaKey) -> list[ReplicaKey]:
     return [
         ReplicaKey(key.home, parse_repository_id(objects.parent.name))
         for objects in alternates_of(layout.repository(key))
-        if objects.parent.parent.name == str(key.home)
+        if objects.parent.parent.name == str(key.home) and is_there(objects.parent)  # else the line may be damaged
     ]

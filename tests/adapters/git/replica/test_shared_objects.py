@@ -24,6 +24,7 @@ from tests.contract.replica_fixtures import (
     source,
     write,
 )
+from tests.crash.denial import denied
 
 __all__ = ["git_disk", "source"]
 
@@ -66,6 +67,28 @@ async def test_a_deleted_parent_stays_for_its_fork_and_goes_with_it(
     assert await stores.reader.fsck(FORK) == []
     await delete(stores, fork)
     assert not disk.repository(KEY).exists()
+
+
+@pytest.mark.parametrize("is_aside", [False, True])
+async def test_a_fork_of_another_user_keeps_its_parent_and_holds_no_neighbour_up(git_disk: GitTestDisk, is_aside):
+    stores = git_disk.open()
+    await forked(stores, await with_a_commit(git_disk, stores))
+    place = Path(await stores.store.set_aside(FORK, "testing")) if is_aside else git_disk.repository(FORK)
+    stores = git_disk.open()
+    with denied(place):
+        assert not await stores.store.drop(KEY)
+        assert await stores.store.set_aside(KEY, "testing")
+
+
+@pytest.mark.parametrize("line", [bytes(50), f"../../{KEY.repository[:-1]}:/objects".encode()], ids=["zeros", "a bit"])
+async def test_a_fork_whose_way_to_its_parent_is_damaged_is_found_so_and_can_go(git_disk: GitTestDisk, line: bytes):
+    stores = git_disk.open()
+    fork = await forked(stores, await with_a_commit(git_disk, stores))
+    (git_disk.repository(FORK) / "objects/info/alternates").write_bytes(line)
+    assert (await stores.reader.inspect(FORK, is_deep=True)).problems
+    assert await stores.reader.list_packs(FORK) == []
+    await delete(stores, fork)
+    assert not git_disk.repository(FORK).exists()
 
 
 async def test_a_fork_that_was_put_back_keeps_its_parent_under_another_spelling(source: Source, places: Path) -> None:
