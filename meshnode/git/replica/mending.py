@@ -46,10 +46,11 @@ async def mend_replica(replicas: ReplicaFiles, state: ReplicaState) -> list[str]
 
 def mend_history(replicas: ReplicaFiles, key: ReplicaKey) -> list[str]:
     """The same for the history. Waits for the disk. Raises Corrupt."""
-    replicas.begin_change(key)
     history = replicas.history(key)
+    replicas.redo.redo(key)
     if not (place := history.damage_end()):
         return []
+    replicas.begin_change(key)
     history.last()  # raises Corrupt where it is that one: nothing would say where the replica stands
     history.forget_before(place)
     mended = ["the history had a damaged line; the rounds up to it are forgotten"]
