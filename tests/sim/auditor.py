@@ -293,6 +293,8 @@ class Auditor:
             if node not in believed:
                 self._lost.get(node, set()).discard(record.repository)
                 self._found_late.discard((node, record.repository))
+            elif record.generation > before and record.round_id in self._lost_rounds.get(node, ()):
+                self._lost.setdefault(node, set()).add(record.repository)  # a learner, on a word of before its loss
         if record.generation == before:
             self._story.tell("cat", f"{who}: fence {record.fence}, {record.state.value}{away}")
             if old is not None and (old.round_id, old.refs_digest) != (record.round_id, record.refs_digest):

@@ -39,6 +39,7 @@ FAILED_ONCE: Final = {
     4803017: "a read and a first look meet the same damage, and each has a copy set aside",
     6012243: "a read by name meets a replica whose damage is known, and is answered with it instead of being passed on",
     6017868: "who waits for the next read of records waits for ever when the task that sends them ends, a replica's lock in hand",
+    14401121: "the run itself blames a learner that a round takes off the list after its disk is lost",
     83005406: "a write that a damaged replica cannot lead is looked for in its history, and answered with the damage",
 }
 """Seeds, and what must not happen again."""
