@@ -220,8 +220,11 @@ class ReplicaStore(Protocol):
         """
         ...
 
-    async def mend(self, key: ReplicaKey) -> list[str]:
-        """Make again what the replica's own files give, such as a lost index of a pack; what was mended, in words."""
+    async def mend(self, key: ReplicaKey, *, may_forget: bool = False) -> list[str]:
+        """Make again what the replica's own files give, such as a lost index of a pack; what was mended, in words.
+
+        `may_forget`: a history with a damaged line loses the rounds up to it.
+        """
         ...
 
     async def purge(self, key: ReplicaKey) -> None:

@@ -148,9 +148,9 @@ class _Store:
         await self._process.gate()
         return await self._inner.forget(keys, is_look=is_look)
 
-    async def mend(self, key: ReplicaKey) -> list[str]:
+    async def mend(self, key: ReplicaKey, *, may_forget: bool = False) -> list[str]:
         await self._process.gate()
-        return await self._inner.mend(key)
+        return await self._inner.mend(key, may_forget=may_forget)
 
     async def purge(self, key: ReplicaKey) -> None:
         await self._pace.pass_(self._process)

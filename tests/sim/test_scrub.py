@@ -287,6 +287,25 @@ def test_a_replica_that_stays_is_in_use_though_its_damage_was_found_twice() -> N
     play(story)
 
 
+@pytest.mark.parametrize(
+    ("gone", "listed", "may_forget"),
+    [(["n2", "n3"], [], False), (["n3"], [], True), (["n2", "n3"], ["n2", "n3"], True)],
+)
+def test_a_history_is_not_cut_because_nobody_answers(gone, listed, may_forget, monkeypatch) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        for node in ("n1", "n2"):
+            flip_byte(await replica_of(cluster, node))
+        for node in gone:
+            await cluster.crash(node)
+        await exclude_by_hand(cluster, *listed)
+        mend = AsyncMock(return_value=[])
+        monkeypatch.setattr(cluster.engine("n1").replicas.disk.store, "mend", mend)
+        assert "left in place" in (await scrub(cluster, "n1")).action
+        mend.assert_awaited_once_with(await key_of(cluster), may_forget=may_forget)
+
+    play(story)
+
+
 def test_damaged_replicas_are_replaced_as_soon_as_one_is_sound_again() -> None:
     async def story(cluster: MemoryCluster) -> None:
         for node in NODES:

@@ -136,19 +136,22 @@ class DamagedReplicas:
         others = [node for node in consistent_nodes(at.record, at.partition) if node != self.site.own]
         can_answer = await self._can_answer(key, at)
         self._note(key, copy, reason, is_serving=can_answer)
+        is_unheard = False
         if not can_answer:
             self._mute.add(key)
         elif key in self._mute and await self._has_recovered(key):
             return Removal(is_out=False, is_whole=True)
         else:
-            others = await self._sound_ones(key, at.record, others)
+            sound = await self._sound_ones(key, at.record, others)
+            others, is_unheard = sound or [], sound is None
         non_voters = () if others else await self.repairer.sources.proven(at.record, at.partition)
         if not others and not await self._sound_ones(key, at.record, non_voters):
             if not can_answer:
                 return None
             _check_here(copy)
             log.error("last_replica_damaged", extra={"repository": key.repository, "reason": reason})
-            await self.replicas.disk.store.mend(key)
+            # Alone it takes no write anyway, and who comes back may have what it would forget.
+            await self.replicas.disk.store.mend(key, may_forget=not is_unheard)
             return Removal(is_out=False)
         self._note(key, copy, reason, is_serving=False)
         if not await self.repairer.exclude(key, reason, resting_on=others or None):
@@ -191,8 +194,11 @@ class DamagedReplicas:
         self.activity.end_trouble(key, Trouble.DAMAGED)
         return True
 
-    async def _sound_ones(self, key: ReplicaKey, record: Record, nodes: Collection[NodeId]) -> list[NodeId]:
-        """The first of the nodes to say that its replica is whole, after it has read all of it; nobody: an empty list."""
+    async def _sound_ones(self, key: ReplicaKey, record: Record, nodes: Collection[NodeId]) -> list[NodeId] | None:
+        """The first of the nodes to say that its replica is whole, after it has read all of it; nobody: an empty list.
+
+        None: some were asked, and none has answered.
+        """
         asked = {
             self.site.supervisor.spawn(f"ask-whole-{node}", self._is_sound(node, key, record)): node for node in nodes
         }
@@ -202,17 +208,17 @@ class DamagedReplicas:
                 done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
                 if sound := [asked[task] for task in done if task.result()]:
                     return sound
-            return []
+            return None if {task.result() for task in asked} == {None} else []
         finally:
             for task in asked:
                 task.cancel()
 
-    async def _is_sound(self, node: NodeId, key: ReplicaKey, record: Record) -> bool:
+    async def _is_sound(self, node: NodeId, key: ReplicaKey, record: Record) -> bool | None:
         try:
             account = await self.peers.describe(node, key, deep=True)
         except MeshError as error:
             log.info("peer_not_known_to_be_sound", extra={"peer": node, "error": str(error)})
-            return False
+            return False if isinstance(error, Corrupt) else None
         return account is not None and is_whole(account, record)
 
     async def _replace(self, key: ReplicaKey, copy: Copy, reason: str) -> Removal:

@@ -332,9 +332,9 @@ class MemoryReplicaStore:
         del is_look
         return [key for key in keys if key in self._disk.replicas]
 
-    async def mend(self, key: ReplicaKey) -> list[str]:
+    async def mend(self, key: ReplicaKey, *, may_forget: bool = False) -> list[str]:
         """Nothing can be made again here."""
-        del key
+        del key, may_forget
         return []
 
     async def purge(self, key: ReplicaKey) -> None:

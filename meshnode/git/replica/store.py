@@ -217,9 +217,9 @@ class GitReplicaStore:
         """
         await finish_once_begun(self._purge(key))
 
-    async def mend(self, key: ReplicaKey) -> list[str]:
+    async def mend(self, key: ReplicaKey, *, may_forget: bool = False) -> list[str]:
         """Make again what the replica's own files give; what that was. Raises Corrupt, Overloaded."""
-        return await finish_once_begun(self._mend(key))
+        return await finish_once_begun(self._mend(key, may_forget=may_forget))
 
     async def _past_left_locks(self, key: ReplicaKey, change: Callable[[], Awaitable[T]]) -> T:
         """Change references; once more where a lock was in the way that nobody holds."""
@@ -417,12 +417,13 @@ class GitReplicaStore:
             self._tidied.discard(key)
             return True
 
-    async def _mend(self, key: ReplicaKey) -> list[str]:
+    async def _mend(self, key: ReplicaKey, *, may_forget: bool) -> list[str]:
         async with self._replicas.lock(key):
             state = await self._replicas.load_locked(key)
             if state is None:
                 return []
-            return await mend_replica(self._replicas, state) + await on_disk(mend_history, self._replicas, key)
+            mended = await mend_replica(self._replicas, state)
+            return mended + await on_disk(mend_history, self._replicas, key) if may_forget else mended
 
     async def _purge(self, key: ReplicaKey) -> None:
         async with self._replicas.lock(key):

@@ -192,7 +192,9 @@ async def test_a_damaged_line_of_the_history_is_found_and_forgotten_with_those_b
     history.write_bytes(first + second.replace(b"refs/heads", b"refs/heeds") + third)
     with pytest.raises(Corrupt, match="damaged line"):
         await stores.reader.inspect(KEY, is_deep=True)
-    assert await stores.store.mend(KEY)
+    assert await stores.store.mend(KEY) == []
+    assert history.read_bytes().startswith(first)
+    assert await stores.store.mend(KEY, may_forget=True)
     assert history.read_bytes() == third
     seen = await git_disk.open().reader.inspect(KEY, is_deep=True)
     assert (seen.state.generation, seen.problems) == (3, ())
@@ -204,5 +206,5 @@ async def test_a_history_whose_last_line_is_damaged_is_left_as_it_is(git_disk: G
     await stores.store.load(KEY)
     history.write_bytes(damaged := history.read_bytes()[:-2] + b"?\n")
     with pytest.raises(Corrupt):
-        await stores.store.mend(KEY)
+        await stores.store.mend(KEY, may_forget=True)
     assert history.read_bytes() == damaged
