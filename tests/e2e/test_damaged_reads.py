@@ -110,6 +110,27 @@ def test_a_replica_whose_config_git_refuses_is_not_blamed_on_the_reader(cluster,
     wait_until(lambda: config.exists() and config.read_bytes() == sound, what="it is mended or replaced")
 
 
+def spoil_packed_refs(index: Path, _work: Path) -> None:
+    (index.parents[2] / "packed-refs").write_bytes(bytes(100))
+
+
+def hide_a_directory(index: Path, work: Path) -> None:
+    hide(index, "main:pictures", work)
+
+
+@pytest.mark.parametrize("version", [0, 2])
+@pytest.mark.parametrize("harm", [spoil_packed_refs, hide_a_directory])
+def test_a_clone_is_served_elsewhere_where_git_meets_damage_before_the_pack(
+    cluster, work, name, index, *, harm, version
+) -> None:
+    harm(index, work)
+    clone, config = work / "clone", [f"protocol.version={version}"]
+    git("clone", "--quiet", "--bare", cluster.url(VICTIM, name), str(clone), config=config)
+    assert git("rev-parse", "main", cwd=clone).stdout == git("rev-parse", "main", cwd=work).stdout
+    damaged = cluster.node_path(VICTIM) / "damaged"
+    wait_until(lambda: any(damaged.glob(f"*{index.parents[2].name}*")), what="the damaged copy is set aside")
+
+
 def test_a_mended_fork_is_not_doubted_for_ever_for_its_deleted_parent(cluster, api, work, name, index) -> None:
     fork = f"{name}-fork"
     cluster.meshnode("repo", "fork", name, fork)

@@ -1,7 +1,8 @@
-"""Fetches whose replica fails: where nothing was said yet, the client hears from another one and knows nothing of it."""
+"""Fetches whose replica fails: while its answer is held, the client hears from another one and knows nothing of it."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import cast
@@ -24,6 +25,7 @@ from meshnode.core.keys import name_key, record_key
 from meshnode.core.record import encode_record
 from meshnode.core.round import ReplicaKey
 from meshnode.engine.ground.kept_body import KEPT_BYTES_MAX
+from meshnode.engine.write.begun_answer import HELD_BYTES, HELD_MS
 from meshnode.ports import (
     FetchProtocol,
     GitService,
@@ -38,14 +40,18 @@ from tests.sim.pushes import in_pieces, request
 from tests.sim.test_cluster import NAME, play
 
 WANTED = b"want everything"
+SAID = b"said "
+HELD = HELD_BYTES // len(SAID)
+"""So many pieces are held."""
 
 
 class Replica:
-    """Says what it was asked, or fails, `after` so many pieces."""
+    """Says what it was asked, or fails, `after` so many pieces, each `pause_ms` after the last."""
 
-    def __init__(self, error: MeshError | None = None, after: int = 0) -> None:
+    def __init__(self, error: MeshError | None = None, after: int = 0, pause_ms: int = 0) -> None:
         self.error = error
         self.after = after
+        self.pause_ms = pause_ms
         self.is_closed = False
 
     async def serve(
@@ -54,7 +60,8 @@ class Replica:
         try:
             asked = b"".join([piece async for piece in body])
             for _ in range(self.after):
-                yield b"said "
+                await asyncio.sleep(self.pause_ms / 1_000)
+                yield SAID
             if self.error is not None:
                 raise self.error
             yield asked
@@ -73,13 +80,16 @@ class Others:
 
 
 async def fetch(cluster: MemoryCluster, replicas: dict[str, Replica], wanted: bytes = WANTED) -> bytes:
-    """Fetch through n1, whose replica is asked first."""
+    return b"".join([piece async for piece in (await begin_fetch(cluster, replicas, wanted)).body])
+
+
+async def begin_fetch(cluster: MemoryCluster, replicas: dict[str, Replica], wanted: bytes = WANTED) -> TransportReply:
+    """Through n1, whose replica is asked first."""
     for name in cluster.running():
         transport = cluster.engine(name).transport
         transport.fetch_protocol = cast("FetchProtocol", replicas.get(name, Replica()))
         transport.remote = cast("RemoteTransport", Others(cluster))
-    reply = await cluster.engine("n1").transport.upload_pack(request(NAME, is_forwarded=False), in_pieces(wanted))
-    return b"".join([piece async for piece in reply.body])
+    return await cluster.engine("n1").transport.upload_pack(request(NAME, is_forwarded=False), in_pieces(wanted))
 
 
 @pytest.mark.parametrize(
@@ -91,11 +101,13 @@ async def fetch(cluster: MemoryCluster, replicas: dict[str, Replica], wanted: by
         Overloaded(NO_GIT_NOW),
     ],
 )
-def test_a_replica_that_fails_before_it_says_anything_is_passed_over(error: MeshError) -> None:
+@pytest.mark.parametrize(("after", "pause_ms"), [(0, 0), (HELD, 0), (1, HELD_MS - 100)])
+def test_a_replica_that_fails_while_its_answer_is_held_is_passed_over(error, after, pause_ms) -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
-        assert await fetch(cluster, {"n1": Replica(error)}) == WANTED
-        assert await fetch(cluster, {"n1": Replica(error), "n2": Replica(error)}) == WANTED
+        failing = Replica(error, after, pause_ms)
+        assert await fetch(cluster, {"n1": failing}) == WANTED
+        assert await fetch(cluster, {"n1": failing, "n2": failing}) == WANTED
 
     play(story)
 
@@ -103,11 +115,12 @@ def test_a_replica_that_fails_before_it_says_anything_is_passed_over(error: Mesh
 @pytest.mark.parametrize(
     ("replica", "wanted"),
     [
-        (Replica(Corrupt("a pack is missing"), after=1), WANTED),
+        (Replica(Corrupt("a pack is missing"), after=HELD + 1), WANTED),
+        (Replica(Corrupt("a pack is missing"), after=1, pause_ms=HELD_MS + 1), WANTED),
         (Replica(Corrupt("HEAD is missing")), bytes(KEPT_BYTES_MAX + 1)),
         (Replica(InvalidRequest("senseless")), WANTED),
     ],
-    ids=["has begun", "too large to be kept", "the client's fault"],
+    ids=["has said much", "has taken long", "too large to be kept", "the client's fault"],
 )
 def test_what_another_replica_cannot_make_good_is_told(replica: Replica, wanted: bytes) -> None:
     async def story(cluster: MemoryCluster) -> None:
@@ -128,10 +141,33 @@ def test_where_all_fail_the_last_reason_is_told() -> None:
     play(story)
 
 
+@pytest.mark.parametrize("error", [Corrupt("a pack is missing"), InvalidRequest("senseless")])
+def test_where_none_does_better_the_client_gets_the_words_of_the_first(error: MeshError) -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        reply = await begin_fetch(cluster, {"n1": Replica(error, 2), "n2": Replica(error, 1), "n3": Replica(error)})
+        assert (reply.node, await anext(reply.body)) == ("n1", 2 * SAID)
+        with pytest.raises(type(error)):
+            await anext(reply.body)
+
+    play(story)
+
+
+def test_a_client_that_leaves_while_the_answer_is_held_leaves_nothing_running() -> None:
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        replica = Replica(after=HELD, pause_ms=100)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(begin_fetch(cluster, {"n1": replica}), 1)
+        assert replica.is_closed
+
+    play(story)
+
+
 def test_a_client_that_leaves_before_it_reads_leaves_nothing_running() -> None:
     async def story(cluster: MemoryCluster) -> None:
         await cluster.create("n1", NAME)
-        replica = Replica(after=3)
+        replica = Replica(after=2 * HELD)
         cluster.engine("n1").transport.fetch_protocol = cast("FetchProtocol", replica)
         reply = await cluster.engine("n1").transport.upload_pack(request(NAME, is_forwarded=False), in_pieces(WANTED))
         assert not replica.is_closed

@@ -130,19 +130,33 @@ class GitTransport:
         )
 
     async def upload_pack(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
-        """One stateless upload-pack request. A replica that fails before it has said anything is passed over for the next."""
+        """One stateless upload-pack request. A replica that fails while its answer is held is passed over for the next.
+
+        Where none does better, the client gets what the first of them has said: git's own words tell it most.
+        """
         if request.is_forwarded:
             return await self._fetch_here(request, body)
         kept = KeptBody(body)
+        broken: list[TransportReply] = []
 
         async def fetch_at(node: NodeId) -> TransportReply:
             if node == self.site.own:
                 reply = await self._fetch_here(request, kept.going_on())
             else:
                 reply = await self.remote.upload_pack(node, replace(request, is_forwarded=True), kept.going_on())
-            return replace(reply, body=await begun(reply.body))
+            answer = await begun(reply.body, self.site.clock)
+            reply = replace(reply, body=answer)
+            if answer.failure is not None:
+                broken.append(reply)
+                raise answer.failure
+            return reply
 
-        return await self._ask_replicas(request, fetch_at, kept)
+        try:
+            return await self._ask_replicas(request, fetch_at, kept)
+        except MeshError:
+            if not broken:
+                raise
+            return broken[0]
 
     async def _fetch_here(self, request: TransportRequest, body: AsyncIterator[bytes]) -> TransportReply:
         view = await self.reader.view(request.name, request.consistency)
