@@ -61,9 +61,13 @@ from meshnode.presence import is_there
 log = logging.getLogger("meshnode.git")
 
 TURN_S: Final = 2.0
-"""An entry stays in the redo log for one or two of these. The longer, the more packs of a busy replica become one file."""
-LOOKS: Final = 4
-"""How often in a turn it is looked whether the log has grown so that the turn must end sooner."""
+"""An entry stays in the redo log for one or two turns. The longer, the more packs of a busy replica become one file."""
+TURN_S_MAX: Final = 15.0
+REST_FACTOR: Final = 8
+"""A turn lasts so many times as long as the checkpoint before it. That costs a slow disk as much for one round of a replica as
+for twenty, and steps wait behind it."""
+LOOK_S: Final = 0.5
+"""How often it is looked whether the log has grown so that the turn must end sooner."""
 RETRY_AFTER_MS: Final = 1_000
 STATES_KEPT: Final = 10_000
 """States in memory, of those used last: a kilobyte each. Others are in two small files."""
@@ -298,12 +302,15 @@ class ReplicaFiles:
 
     async def checkpoint_forever(self, on_doubt: Callable[[ReplicaKey, str], None]) -> None:
         """Keep the redo log short. `on_doubt` is told of replicas that keep it long, and may be damaged."""
+        now_s, turn_s = asyncio.get_running_loop().time, TURN_S
         while True:
-            for _ in range(LOOKS):
-                await asyncio.sleep(TURN_S / LOOKS)
+            for _ in range(round(turn_s / LOOK_S)):
+                await asyncio.sleep(LOOK_S)
                 if self.redo.is_turn_due():
                     break
+            began_s = now_s()
             await self._shorten_log(self.redo.turn)
+            turn_s = min(TURN_S_MAX, max(TURN_S, REST_FACTOR * (now_s() - began_s)))
             for key, error in self.redo.unreadable.copy().items():
                 on_doubt(key, f"its files cannot be written from the redo log: {error.strerror}")
 

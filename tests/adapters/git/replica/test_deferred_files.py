@@ -447,7 +447,8 @@ async def test_a_replica_whose_io_error_stays_is_doubted_and_takes_its_entries_a
         busy.refuse = failing(errno.EIO, {"sync"}, "repositories/")
         await busy.replicas.checkpoint()
     busy.refuse = failing(errno.EIO, {"create"}, "mesh/redo.tmp")
-    monkeypatch.setattr(replica_files, "TURN_S", 0)
+    for name in ("TURN_S_MAX", "LOOK_S"):
+        monkeypatch.setattr(replica_files, name, 0.001)
     doubted = asyncio.Queue()
     turns = asyncio.create_task(busy.replicas.checkpoint_forever(lambda key, _: doubted.put_nowait(key)))
     assert await doubted.get() == KEY
