@@ -304,9 +304,10 @@ class ReplicaFiles:
         """Keep the redo log short. `on_doubt` is told of replicas that keep it long, and may be damaged."""
         now_s, turn_s = asyncio.get_running_loop().time, TURN_S
         while True:
-            for _ in range(round(turn_s / LOOK_S)):
+            for look in range(1, round(turn_s / LOOK_S) + 1):
                 await asyncio.sleep(LOOK_S)
-                if self.redo.is_turn_due():
+                is_mend_due = self.redo.syncs.failure is not None and look * LOOK_S >= TURN_S  # writes wait for it
+                if is_mend_due or self.redo.is_turn_due():
                     break
             began_s = now_s()
             await self._shorten_log(self.redo.turn)

@@ -13,15 +13,16 @@ from tests.sim.virtual_time import run_virtual
 
 
 @pytest.mark.parametrize(
-    ("takes_s", "is_due", "rests_s"),
+    ("takes_s", "hurry", "rests_s"),
     [
-        ([0.1, 0.1], False, [2, 2]),
-        ([1, 0.5, 0.1, 0], False, [2, 8, 4, 2]),
-        ([60, 0], False, [2, 15]),
-        ([60, 0], True, [0.5, 0.5]),
+        ([0.1, 0.1], "", [2, 2]),
+        ([1, 0.5, 0.1, 0], "", [2, 8, 4, 2]),
+        ([60, 0], "", [2, 15]),
+        ([60, 0], "the log grows", [0.5, 0.5]),
+        ([60, 0], "a sync has failed", [2, 2]),
     ],
 )
-def test_a_slow_checkpoint_earns_a_longer_rest_unless_the_log_grows(tmp_path, takes_s, is_due, rests_s) -> None:
+def test_a_slow_checkpoint_earns_a_longer_rest_unless_it_is_needed(tmp_path, takes_s, hurry, rests_s) -> None:
     async def rests() -> list[float]:
         replicas = ReplicaFiles(tmp_path, Mock(), ReplicationSettings(), Mock())
         now_s, times_s = asyncio.get_running_loop().time, []
@@ -34,7 +35,8 @@ def test_a_slow_checkpoint_earns_a_longer_rest_unless_the_log_grows(tmp_path, ta
             times_s.append(now_s())
 
         replicas._shorten_log = checkpoint
-        replicas.redo.is_turn_due = lambda: is_due
+        replicas.redo.is_turn_due = lambda: hurry == "the log grows"
+        replicas.redo.syncs.failure = OSError() if hurry == "a sync has failed" else None
         times_s.append(now_s())
         with pytest.raises(InterruptedError):
             await replicas.checkpoint_forever(Mock())
