@@ -1,6 +1,6 @@
 """An answer that has begun in earnest, so that whoever gives it can be believed to go on.
 
-    replica --> held: 64 KiB, all of it, or what came until a piece is two seconds late --> the client
+    replica --> held: 64 KiB, all of it, or up to the first piece after two seconds --> the client
 
 While it is held, another replica can be asked. Git says a few words before it has looked at a reference or an object, and
 most damage is met between those and the pack. It sends a piece at least every five seconds (`uploadpack.keepAlive`).
