@@ -228,17 +228,18 @@ class RedoLog:
     def checkpoint(self) -> None:
         """Make all that was logged before durable in the files, and remove its entries; after an error those stay that are needed."""
         self._segments.close()
-        self._remove_closed(may_join=False)  # which would leave an entry
+        self._remove_closed(is_turn=False)
 
     def turn(self) -> None:
         """A checkpoint of what was logged before the last turn: most that was promised then has been applied since."""
         self.deferred.turn()
         try:
-            self._remove_closed(may_join=True)
+            self._remove_closed(is_turn=True)
         finally:
             self._segments.close()
 
-    def _remove_closed(self, *, may_join: bool) -> None:
+    def _remove_closed(self, *, is_turn: bool) -> None:
+        """Only a turn joins packs, which leaves an entry, and has time to let steps go first."""
         with self._checkpointing:
             self.unreadable.clear()
             if self.syncs.failure is not None:
@@ -246,13 +247,13 @@ class RedoLog:
                 return
             closed, named = self._segments.closed()
             is_long = sum([segment.end for segment in closed]) >= self.carry_from_bytes
-            hindered = self._try_each(named, lambda key, _: self._write_due(key, may_join=may_join))
+            hindered = self._try_each(named, lambda key, _: self._write_due(key, may_join=is_turn))
             if is_long or not hindered:
                 if closed:
                     self._segments.sync_lazy(but=closed)  # what these promised may be nowhere else
                 written = [one for one in named if one[0] not in hindered]
                 try:
-                    self.syncs.sync(written)
+                    self.syncs.sync(written, is_urgent=not is_turn)
                 except OSError:
                     if not is_long or self.syncs.failure is not None:
                         raise

@@ -1,5 +1,7 @@
 """Makes the files durable that the redo log names: a few one by one, many by one sync of their file system, or else in several threads.
 
+A slow disk has them from the threads too: a sync of the file system fills its queue at once, and every vote would wait behind all of that.
+
 Rule: the system tells only once of bytes that a disk did not take, so after such an error no sync is believed until all files were written anew.
 Source: fsync(2), syncfs(2), proc_pid_mountinfo(5).
 """
@@ -9,6 +11,7 @@ from __future__ import annotations
 import os
 import re
 import threading
+import time
 import weakref
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -23,6 +26,7 @@ from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_files import STATE
 
 SYNCS_AT_ONCE: Final = 16
+SLOW_FILE_S: Final = 0.002
 _LOCKS: Final = 64
 _SYNCED_AS_A_WHOLE: Final = frozenset({"ext4", "xfs", "tmpfs"})
 """File systems whose syncfs is known to wait for the device; that of FUSE does nothing."""
@@ -42,6 +46,9 @@ class FileSyncs:
         """For more names than these the whole file system is synced, and with it what others have written there."""
         self.failure: OSError | None = None
         """Why files could not be synced."""
+        self.slow_s = 0.4
+        self._is_slow = False
+        """Whether the last sync of many files took longer than that, and than `SLOW_FILE_S` for each."""
         self._file_system = -1
         """Open since the start: syncfs tells of what has failed since then. -1: it is not used."""
         self._syncing_all = threading.Lock()
@@ -55,12 +62,12 @@ class FileSyncs:
             self._file_system = os.open(self._layout.redo, os.O_RDONLY | os.O_CLOEXEC)
             weakref.finalize(self, os.close, self._file_system)
 
-    def sync(self, named: Named) -> None:
-        """Make files durable as they are now, there or not."""
+    def sync(self, named: Named, *, is_urgent: bool = False) -> None:
+        """Make files durable as they are now, there or not. `is_urgent`: in the quickest way, whatever has to wait for that."""
         places = [(self._layout.repository(key), names) for key, names in named]
         are_many = sum(len(names) for _, names in named) > self.one_by_one_max
-        if are_many and self._file_system >= 0:
-            with self._syncing_all, self._noting_failure():
+        if are_many and self._file_system >= 0 and (is_urgent or not self._is_slow):
+            with self._syncing_all, self._noting_failure(), self._timing(places):
                 durable.sync_all(self._file_system, self._layout.redo)
             return
         with ExitStack() as held:
@@ -68,7 +75,8 @@ class FileSyncs:
                 held.enter_context(self._syncing[number])
             held.enter_context(self._noting_failure())
             if are_many:
-                sync_names_together(places)
+                with self._timing(places):
+                    sync_names_together(places)
             else:
                 for top, names in places:
                     sync_names(top, names)
@@ -91,6 +99,13 @@ class FileSyncs:
         """Make the names of files durable that were written anew, and believe in syncs again."""
         sync_names_together([(self._layout.repository(key), names) for key, names in named])
         self.failure = None
+
+    @contextmanager
+    def _timing(self, places: Iterable[tuple[Path, Iterable[str]]]) -> Iterator[None]:
+        began_s = time.monotonic()
+        yield
+        took_s = time.monotonic() - began_s
+        self._is_slow = took_s > self.slow_s and took_s > SLOW_FILE_S * _count_paths(places)
 
     @contextmanager
     def _noting_failure(self) -> Iterator[None]:
@@ -147,6 +162,10 @@ def _paths_of(top: Path, names: Iterable[str]) -> tuple[list[str], list[str]]:
     if f"{top}/{STATE}" in paths:
         directories.add(str(top.parent))
     return sorted(not_gone(paths) - directories), sorted(directories, reverse=True)
+
+
+def _count_paths(places: Iterable[tuple[Path, Iterable[str]]]) -> int:
+    return sum([len(paths) for top, names in places for paths in _paths_of(top, names)])
 
 
 def _sync_if_there(path: str) -> None:

@@ -12,10 +12,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from meshnode.git.disk import durable
+from meshnode.git.disk import durable, redo_syncs
 from meshnode.git.disk.durable import Change
+from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_files import STATE
-from meshnode.git.disk.redo_syncs import SYNCS_AT_ONCE, sync_names, sync_names_together
+from meshnode.git.disk.redo_syncs import SYNCS_AT_ONCE, FileSyncs, sync_names, sync_names_together
+from tests.contract.replica_fixtures import KEY
 
 
 @pytest.mark.parametrize("gone", [1, 100])
@@ -99,3 +101,31 @@ def test_of_errors_that_come_together_the_one_of_the_disk_is_told(tmp_path: Path
     with pytest.raises(OSError, match="planted") as caught:
         sync_two_replicas(tmp_path, on_sync)
     assert caught.value.errno == errno.EIO
+
+
+@pytest.mark.parametrize(
+    ("files", "times_s", "is_urgent", "ways"),
+    [
+        (100, [1, 1, 0.3, 1], False, ["sync_all", "sync", "sync", "sync_all"]),
+        (100, [1, 1], True, ["sync_all", "sync_all"]),
+        (600, [1, 2, 1, 1], False, ["sync_all", "sync_all", "sync", "sync_all"]),
+    ],
+)
+def test_the_file_system_is_not_synced_as_a_whole_while_its_disk_is_slow(
+    tmp_path: Path, monkeypatch, *, files, times_s, is_urgent, ways
+) -> None:
+    layout, names, kinds = Layout(tmp_path), [f"packs/{number}" for number in range(1_000)], []
+    (layout.repository(KEY) / "packs").mkdir(parents=True)
+    layout.redo.mkdir()
+    for name in names[:files]:
+        (layout.repository(KEY) / name).touch()
+    monkeypatch.setattr(redo_syncs, "can_sync_all", lambda _: True)
+    for kind in ("sync", "sync_all"):
+        monkeypatch.setattr(durable, kind, lambda *_, kind=kind: kinds.append(kind))
+    syncs = FileSyncs(layout)
+    syncs.open()
+    for took_s, way in zip(times_s, ways, strict=True):
+        kinds.clear()
+        monkeypatch.setattr(redo_syncs, "time", Mock(monotonic=Mock(side_effect=[0, took_s])))
+        syncs.sync([(KEY, names)], is_urgent=is_urgent)
+        assert kinds == [way] * (files + 1 if way == "sync" else 1)
