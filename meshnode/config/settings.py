@@ -191,7 +191,7 @@ class ReplicationSettings:
     """`[replication]`: rounds, leases and repair."""
 
     grace_ms: int = 150
-    """How long a round waits for further votes once it has a quorum; longer where quorums take long, up to six times this or four times what they take."""
+    """How long a round waits for further votes once it has a quorum; longer where quorums take long, up to six times this or four times what they take; where the node's own votes keep stalling, up to half of `prepared_age_ms`."""
     prepare_ms: int = 10_000
     """How long a round waits for votes after its objects are shipped; 1 ms more for every 4 references it changes."""
     connect_ms: int = 1_000

@@ -8,7 +8,9 @@ from itertools import count
 import pytest
 
 from meshnode.base.ids import NodeId, RepositoryName
+from meshnode.base.recurring_peak import KEPT_S, TIMES
 from meshnode.core.placement import leader_rank
+from meshnode.engine.replica.participant import Participant
 from meshnode.engine.write.stragglers import ANSWERS_MAX, DOUBT_MS, PAUSE_MS, RELAPSE_MS
 from meshnode.peer.memory import MemoryPeers
 from tests.sim.memory_cluster import SETTINGS, MemoryCluster
@@ -26,7 +28,12 @@ class Ways:
         self.vote_ms: dict[str, int] = {}
         self.ping_ms: dict[str, int] = {}
         self._numbers = count(1)
-        prepare, ping = MemoryPeers.prepare, MemoryPeers.ping
+        prepare, ping, vote = MemoryPeers.prepare, MemoryPeers.ping, Participant._vote
+
+        async def late_own_vote(participant, round_):
+            if participant._own == round_.coordinator:
+                await asyncio.sleep(self.vote_ms.get(round_.coordinator, 0) / 1_000)
+            return await vote(participant, round_)
 
         async def late_prepare(peers, node, *arguments):
             await asyncio.sleep(self.vote_ms.get(node, 0) / 1_000)
@@ -36,6 +43,7 @@ class Ways:
             await asyncio.sleep(is_long * self.ping_ms.get(node, 0) / 1_000)
             await ping(peers, node)
 
+        monkeypatch.setattr(Participant, "_vote", late_own_vote)
         monkeypatch.setattr(MemoryPeers, "prepare", late_prepare)
         monkeypatch.setattr(MemoryPeers, "ping", late_ping)
 
@@ -152,6 +160,32 @@ def test_where_all_are_busy_a_health_call_has_longer(ways: Ways) -> None:
         assert (await ways.write(cluster))[1] == {N3}
         await cluster.clock.sleep(3 * FOUND_MS)
         assert not stragglers(cluster)
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("stalling", "stall_ms", "times", "rest_s", "grace_ms"),
+    [
+        (["n1"], 200, TIMES, 0, 600),
+        (["n1"], 900, TIMES, 0, SETTINGS.prepared_age_ms // 2),
+        (["n1"], 200, TIMES - 1, 0, SETTINGS.grace_ms),
+        (["n1"], 200, TIMES, KEPT_S, SETTINGS.grace_ms),
+        ([N2, N3], 200, TIMES, 0, SETTINGS.grace_ms),
+    ],
+    ids=["again and again", "not until it is fenced off", "a pause", "long ago", "not its own"],
+)
+def test_a_leader_allows_others_the_stalls_that_it_has_itself(ways, *, stalling, stall_ms, times, rest_s, grace_ms):
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        for _ in range(times):
+            for late_ms in [stall_ms] + [0] * 10:
+                ways.vote_ms = dict.fromkeys(stalling, late_ms)
+                assert await ways.write(cluster) == (late_ms, set())
+            await cluster.clock.sleep(1_000)
+        await cluster.clock.sleep(rest_s * 1_000)
+        ways.vote_ms[N3] = HANGS_MS
+        assert await ways.write(cluster) == (grace_ms, {N3})
 
     play(story)
 

@@ -25,6 +25,7 @@ from meshnode.base.errors import (
 )
 from meshnode.base.ids import NodeId, RoundId
 from meshnode.base.moving_median import MovingMedian
+from meshnode.base.recurring_peak import RecurringPeak
 from meshnode.base.structs import struct
 from meshnode.config import ReplicationSettings
 from meshnode.core import write as rules
@@ -54,6 +55,9 @@ QUORUMS_MAX: Final = 4
 STALL_QUORUMS: Final = 8
 """A busy node that is well stalls now and then for so many times what a quorum takes. Each replica that is excluded for it is repaired,
 which makes the next stall longer."""
+OWN_STALLS: Final = 3
+"""Others have so many times what this node's own votes take at their worst. Disks at their limit stall by turns: were the one that does left
+behind, the other two would write on faster than it can follow."""
 NOT_APPLIED: Final = (CatalogUnavailable, Forbidden, Unauthenticated, InvalidRequest, NotFound)
 """What says of a transaction that it was surely not applied; any other error leaves that open."""
 
@@ -82,6 +86,8 @@ class RoundDriver:
     """Told of each round that begins here."""
     usual_quorum: MovingMedian = field(default_factory=MovingMedian)
     """How long rounds that this node leads take to their quorum."""
+    own_stalls: RecurringPeak = field(default_factory=RecurringPeak)
+    """How long its own votes on them take again and again, which no peer has a part in."""
 
     def __post_init__(self) -> None:
         self.publishes = SharedTransactions(self.site.catalog)
@@ -178,6 +184,8 @@ class _Run:
             reason = reason_of(error) if isinstance(error, MeshError) else "the vote failed here"
             self._events.put_nowait(rules.VoteMissing(own, reason))
         elif (vote := voting.result()).kind is VoteKind.GRANTED:
+            now_ms = self._driver.site.clock.monotonic_ms()
+            self._driver.own_stalls.note(now_ms - self._begun_ms - self._round.extra_ms, now_ms)
             self._events.put_nowait(rules.VoteGranted(own))
         else:
             self._events.put_nowait(rules.VoteMissing(own, vote.reason, vote.generation))
@@ -210,7 +218,7 @@ class _Run:
 
     def _grace_ms(self) -> int:
         """How long the other votes are waited for: as long as this quorum took, or several times what quorums usually take
-        now, where that is longer than the grace.
+        now or this node's own votes at their worst, where that is longer than the grace.
 
         Where all nodes are busy, the last one is no slower than the others were, and to exclude it and take it back costs all
         of them more than to wait. But another node that has voted looks up the round `prepared_age_ms` later and fences it off where it is
@@ -223,9 +231,9 @@ class _Run:
         usual = self._driver.usual_quorum
         usual.note(quorum_ms)
         bound_ms = max(GRACES_MAX * settings.grace_ms, round(QUORUMS_MAX * usual.ms))
-        longest_ms = min(bound_ms, (settings.prepared_age_ms - aged_ms) // 2)
-        busy_ms = max(quorum_ms, round(STALL_QUORUMS * usual.ms))
-        return max(settings.grace_ms, min(busy_ms, longest_ms)) + self._round.extra_ms
+        busy_ms = min(max(quorum_ms, round(STALL_QUORUMS * usual.ms)), bound_ms)
+        wanted_ms = max(busy_ms, OWN_STALLS * self._driver.own_stalls.ms(now_ms))
+        return max(settings.grace_ms, min(wanted_ms, (settings.prepared_age_ms - aged_ms) // 2)) + self._round.extra_ms
 
     # ------------------------------------------------------------ catalog
 
