@@ -64,6 +64,7 @@ def open_connection(path: Path, wait_ms: int, *, is_known_sound: bool = False) -
             _enter_wal(connection, path, wait_ms)
             connection.execute("PRAGMA synchronous = FULL")
             connection.execute("PRAGMA trusted_schema = OFF")
+            _begin(connection, wait_ms)
             _check_format(connection, path)
             if not is_known_sound:
                 _check_pages(connection, path)
@@ -117,9 +118,21 @@ def _enter_wal(connection: sqlite3.Connection, path: Path, wait_ms: int) -> None
         raise CatalogUnavailable("the catalog's filesystem cannot share memory between processes", path=str(path))
 
 
+def _begin(connection: sqlite3.Connection, wait_ms: int) -> None:
+    """Begin to write, which shows a missing right; or only to read, where the tables are there and busy nodes have the lock."""
+    (tables,) = connection.execute("SELECT count(*) FROM sqlite_schema").fetchone()
+    connection.execute(f"PRAGMA busy_timeout = {0 if tables else wait_ms}")
+    try:
+        connection.execute("BEGIN IMMEDIATE")
+    except sqlite3.OperationalError as error:
+        if error.sqlite_errorcode & 0xFF != sqlite3.SQLITE_BUSY or not tables:
+            raise
+        connection.execute("BEGIN")
+    connection.execute(f"PRAGMA busy_timeout = {wait_ms}")
+
+
 def _check_format(connection: sqlite3.Connection, path: Path) -> None:
-    """Make the tables in an empty file; refuse what is not a catalog of this format."""
-    connection.execute("BEGIN IMMEDIATE")
+    """Make the tables in an empty file; refuse what is not a catalog of this format. Ends the transaction."""
     try:
         (application,) = connection.execute("PRAGMA application_id").fetchone()
         (version,) = connection.execute("PRAGMA user_version").fetchone()

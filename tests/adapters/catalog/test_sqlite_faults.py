@@ -76,6 +76,16 @@ async def test_a_file_locked_beyond_the_deadline_refuses_writes_and_still_serves
     await catalog.close()
 
 
+async def test_a_catalog_is_opened_while_another_process_writes(catalog: SqliteCatalog, path: Path) -> None:
+    await catalog.transact([], [Put("a", b"1")])
+    with raw(path) as other:
+        other.execute("BEGIN IMMEDIATE")
+        second = await SqliteCatalog.open(path)
+        assert await value_of(second, "a") == b"1"
+    assert await second.transact([], [Put("a", b"2")]) is not None
+    await second.close()
+
+
 async def test_a_lock_held_for_a_moment_is_waited_for(catalog: SqliteCatalog, path: Path) -> None:
     with raw(path) as other:
         other.execute("BEGIN IMMEDIATE")
