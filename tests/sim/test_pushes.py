@@ -14,6 +14,7 @@ from meshnode.base.ids import NodeId, ObjectId, RefName, RepositoryName
 from meshnode.catalog.memory import CatalogCall, Moment
 from meshnode.core.keys import RECORDS, record_key
 from meshnode.core.record import encode_record
+from meshnode.engine.write.shared_transactions import SharedTransactions
 from meshnode.ports import (
     GitService,
     ImportSource,
@@ -323,6 +324,20 @@ def test_a_client_that_goes_away_in_the_middle_leaves_nothing(sent: int) -> None
         assert cluster.engine("n1").writer.slots.waiting() == 0
         await push(cluster, "n1", NAME, [(MAIN, "", A)])
         await cluster.wait_until_consistent(NAME)
+
+    play(story)
+
+
+def test_a_refused_publish_says_why_and_not_where_the_catalog_lies(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_: object) -> None:
+        raise CatalogUnavailable("the catalog is too busy", path="/srv/catalog.db")
+
+    async def story(cluster: MemoryCluster) -> None:
+        await cluster.create("n1", NAME)
+        monkeypatch.setattr(SharedTransactions, "transact", refuse)
+        report = await push(cluster, "n1", NAME, [(MAIN, "", A)])
+        assert f"ng {MAIN} nothing was written: the catalog is too busy" in report
+        assert "/srv" not in report
 
     play(story)
 

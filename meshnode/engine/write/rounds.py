@@ -258,7 +258,8 @@ class _Run:
                 ],
             )
         except NOT_APPLIED as error:
-            self._events.put_nowait(rules.PublishRefused(str(error)))
+            _LOG.info("publish_refused", round=self._round.round_id, error=str(error))
+            self._events.put_nowait(rules.PublishRefused(reason_of(error)))
         except MeshError as error:
             _LOG.warning("publish_unknown", round=self._round.round_id, error=str(error))
             self._events.put_nowait(rules.PublishUnknown())
