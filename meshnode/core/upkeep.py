@@ -5,7 +5,7 @@
 
 Every push leaves a pack, and every read looks into all of them. Combined are the smallest packs, as many as it takes
 until each remaining one is large against what lies before it; so each object is rewritten a logarithmic number of
-times, and the large old packs are left alone.
+times, and the large old packs are left alone. A pack of a few large files counts by its bytes.
 
     objects   5  7  9  | 5000  5000  5000      of those, what earlier combinations made waits while there is room for it
 
@@ -31,6 +31,8 @@ from typing import Final
 from meshnode.base.quick_dataclass import dataclass
 
 FACTOR: Final = 2
+OBJECT_BYTES: Final = 16 << 10
+"""To write so much again costs about what one object does."""
 WAITING_FACTOR: Final = 4
 """A pack with so many times the objects of the middle one is no push among the others."""
 WAITING_OBJECTS: Final = 4_000
@@ -72,6 +74,11 @@ class PackFacts:
     """Whether it came after the commit graph was written last."""
 
     @property
+    def weight(self) -> int:
+        """What it costs to write it again, in objects."""
+        return max(self.objects, self.size_bytes // OBJECT_BYTES)
+
+    @property
     def has_long_objects(self) -> bool:
         """Whether it looks like whole versions of real sources; deltas take far less."""
         return self.size_bytes >= LONG_BYTES * self.objects
@@ -85,13 +92,13 @@ def plan_combination(packs: Sequence[PackFacts], packs_min: int) -> tuple[PackFa
     due = _out_of_progression(loose)
     if not due:
         return ()
-    large = max(WAITING_OBJECTS, WAITING_FACTOR * due[len(due) // 2].objects)
-    small = _out_of_progression([pack for pack in due if pack.objects < large])
+    large = max(WAITING_OBJECTS, WAITING_FACTOR * due[len(due) // 2].weight)
+    small = _out_of_progression([pack for pack in due if pack.weight < large])
     return small if small and len(loose) - len(small) + 1 <= packs_min // WAITING_PART else due
 
 
 def _out_of_progression(
-    packs: Sequence[PackFacts], weigh: Callable[[PackFacts], int] = lambda pack: pack.objects
+    packs: Sequence[PackFacts], weigh: Callable[[PackFacts], int] = lambda pack: pack.weight
 ) -> tuple[PackFacts, ...]:
     """The smallest packs, in order, up to the last one that is not large against those before it."""
     due = sorted(packs, key=lambda pack: (weigh(pack), pack.name))

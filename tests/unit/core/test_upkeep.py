@@ -75,6 +75,23 @@ def test_small_packs_go_into_one_and_large_ones_stay() -> None:
     assert sizes(plan_combination(packs(1, 1, 1, 1), 4)) == [1, 1, 1, 1]
 
 
+def test_a_few_large_files_are_not_written_again_for_small_pushes() -> None:
+    large = PackFacts("large", 8, size_bytes=300 << 20)
+    there = [large]
+    for number in range(3_000):
+        there.append(PackFacts(f"pack-{number}", 3, size_bytes=2_000))
+        if chosen := plan_combination(there, 24):
+            made = PackFacts(f"made-{number}", sum(sizes(chosen)), size_bytes=size_of(chosen))
+            there = [*(pack for pack in there if pack not in chosen), made]
+        assert large in there
+        assert len(there) < 24
+
+
+def test_large_files_become_one_pack_where_many_pushes_bring_them() -> None:
+    large = [PackFacts(f"large-{number}", 8, size_bytes=300 << 20) for number in range(24)]
+    assert set(plan_combination(large, 24)) == set(large)
+
+
 def test_what_earlier_combinations_made_waits_while_there_is_room() -> None:
     pushes = [100] * 20
     assert sizes(plan_combination(packs(*pushes, *[5_000] * 7), 24)) == pushes
