@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from contextlib import suppress
 from dataclasses import replace
 
@@ -99,8 +98,7 @@ class LoggedRelease(LoggedBesideGit):
     """The same where the whole file system is synced before git goes to work."""
 
     async def act(self, site: Site) -> None:
-        syncs = site.stores.replicas.redo.syncs
-        syncs.one_by_one_max, syncs.slow_s = 0, math.inf  # the same steps in each run, however busy the machine
+        site.stores.replicas.redo.syncs.one_by_one_max = 0
         await super().act(site)
 
 

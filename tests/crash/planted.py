@@ -97,7 +97,7 @@ def a_log_that_is_not_synced() -> None:
 
 def a_checkpoint_that_syncs_nothing() -> None:
     """Entries go while the files that they name are in memory alone."""
-    _put(redo_syncs, sync_names=lambda *_: None)
+    _put(redo_syncs, sync_names=lambda *_: None, sync_names_together=lambda *_: None)
 
 
 def _lazy_unless_in(caller: str) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -60,7 +61,9 @@ class Site:
         self.stores = open_stores(
             data, self.commands, None, ReplicationSettings(history_rounds=HISTORY_ROUNDS, history_ms=0), step=step
         )
-        self.stores.replicas.redo.is_allowed = lambda: is_logged
+        redo = self.stores.replicas.redo
+        redo.is_allowed = lambda: is_logged
+        redo.syncs.at_once, redo.syncs.slow_s = 1, math.inf  # the same steps in each run, one after the other
 
     @property
     def objects(self) -> Objects:

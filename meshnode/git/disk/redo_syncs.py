@@ -26,6 +26,8 @@ from meshnode.git.disk.layout import Layout
 from meshnode.git.disk.redo_files import STATE
 
 SYNCS_AT_ONCE: Final = 16
+TOGETHER_MIN: Final = 16
+"""Files and directories that are worth threads. One after the other, each waits for a commit of the file system."""
 SLOW_FILE_S: Final = 0.002
 _LOCKS: Final = 64
 _SYNCED_AS_A_WHOLE: Final = frozenset({"ext4", "xfs", "tmpfs"})
@@ -46,6 +48,7 @@ class FileSyncs:
         """For more names than these the whole file system is synced, and with it what others have written there."""
         self.failure: OSError | None = None
         """Why files could not be synced."""
+        self.at_once = SYNCS_AT_ONCE
         self.slow_s = 0.4
         self._is_slow = False
         """Whether the last sync of many files took longer than that, and than `SLOW_FILE_S` for each."""
@@ -76,7 +79,9 @@ class FileSyncs:
             held.enter_context(self._noting_failure())
             if are_many:
                 with self._timing(places):
-                    sync_names_together(places)
+                    sync_names_together(places, self.at_once)
+            elif _count_paths(places) >= TOGETHER_MIN:
+                sync_names_together(places, self.at_once)
             else:
                 for top, names in places:
                     sync_names(top, names)
@@ -97,7 +102,7 @@ class FileSyncs:
 
     def end_failure(self, named: Named) -> None:
         """Make the names of files durable that were written anew, and believe in syncs again."""
-        sync_names_together([(self._layout.repository(key), names) for key, names in named])
+        sync_names_together([(self._layout.repository(key), names) for key, names in named], self.at_once)
         self.failure = None
 
     @contextmanager
@@ -125,14 +130,14 @@ def sync_names(top: Path, names: Iterable[str]) -> None:
         _sync_if_there(path)
 
 
-def sync_names_together(named: Iterable[tuple[Path, Iterable[str]]]) -> None:
+def sync_names_together(named: Iterable[tuple[Path, Iterable[str]]], at_once: int = SYNCS_AT_ONCE) -> None:
     """`sync_names` of several replicas in several threads: a file system commits once for all syncs that wait together."""
     found = [_paths_of(top, names) for top, names in named]
-    _sync_together([path for files, _ in found for path in files])
-    _sync_together([path for _, directories in found for path in directories])
+    _sync_together([path for files, _ in found for path in files], at_once)
+    _sync_together([path for _, directories in found for path in directories], at_once)
 
 
-def _sync_together(paths: Sequence[str]) -> None:
+def _sync_together(paths: Sequence[str], at_once: int) -> None:
     left, errors = iter(paths), list[Exception]()
 
     def work() -> None:
@@ -144,7 +149,7 @@ def _sync_together(paths: Sequence[str]) -> None:
 
     helpers = []
     with suppress(RuntimeError):  # at a container's limit of processes, those that are there do the work
-        for _ in range(min(SYNCS_AT_ONCE, len(paths)) - 1):
+        for _ in range(min(at_once, len(paths)) - 1):
             helper = threading.Thread(target=work, name="disk-sync", daemon=True)
             helper.start()
             helpers.append(helper)
