@@ -11,6 +11,7 @@ references that git moves (to what the pack does not bring, unless it is a packe
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection, Generator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
@@ -211,8 +212,8 @@ class SmallSteps:
 
     def _plan_objects(self, round_: Round, kept: str, pack_id: str) -> list[FileState] | None:
         """A pack goes from the journal to where git looks; None where it is not for the log."""
-        if not self._redo.is_unwritten(round_.key, f"{kept}.pack") and not self._redo.names(round_.key, f"{kept}.pack"):
-            return None  # it came another way and may be large, or has been synced
+        if not self._redo.is_unwritten(round_.key, f"{kept}.pack") and not self._is_short(round_.key, f"{kept}.pack"):
+            return None
         pack, index = self._redo.read(round_.key, f"{kept}.pack"), self._redo.read(round_.key, f"{kept}.idx")
         if not pack or not index:
             return None
@@ -223,6 +224,15 @@ class SmallSteps:
             FileState(f"{seen}.idx", index, 0, gone[1].name),
             *gone,
         ]
+
+    def _is_short(self, key: ReplicaKey, name: str) -> bool:
+        """Whether a pack that is a file already may go by the log too. The other way releases the replica, which makes files of
+        all later rounds in its journal: one that has fallen behind would stay on that way, and behind.
+        """
+        try:
+            return os.stat(f"{self._layout.repository(key)}/{name}").st_size <= PACK_BYTES_MAX
+        except FileNotFoundError:
+            return False
 
 
 def _opening(round_: Round, objects: Sequence[FileState]) -> Opening:
