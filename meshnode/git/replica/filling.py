@@ -9,10 +9,10 @@ filled again, and keeps the objects it has.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
 
-from meshnode.base.errors import Corrupt
+from meshnode.base.errors import Corrupt, MeshError
 from meshnode.base.ids import HEAD, Generation, RefName, RefValue, RoundId
 from meshnode.core.refs import EMPTY_DIGEST, digest_of, edits_between
 from meshnode.core.round import ReplicaKey, Round
@@ -64,7 +64,7 @@ async def replace_replica(replicas: ReplicaFiles, state: ReplicaState, filling: 
     await on_disk(_take_objects, replicas, key, quarantine)
     disk = await read_disk(replicas.commands, git_dir, state.object_format)
     edits = await on_disk(edits_between, disk.refs, refs)
-    not_durable = await write_edits(replicas.commands, git_dir, state.object_format, edits)
+    not_durable = await write_edits(replicas.commands, git_dir, state.object_format, edits, refs=len(refs))
     await on_disk(sync_loose, git_dir, not_durable)
     if any(edit.name == HEAD for edit in edits):
         await on_disk(write_symbolic, git_dir, HEAD, refs.get(HEAD))
@@ -77,6 +77,9 @@ async def replace_replica(replicas: ReplicaFiles, state: ReplicaState, filling: 
     replicas.remember(replace(state, prepared=kept))
     if quarantine is not None:
         await drop_quarantine(replicas, key, quarantine)
+    if kept:
+        with suppress(MeshError):  # told to the next reader
+            await replicas.snapshot_locked(key)  # without one, rounds of many references do not go by the redo log
 
 
 def _begin(replicas: ReplicaFiles, state: ReplicaState, *, is_new: bool) -> None:

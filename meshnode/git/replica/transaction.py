@@ -31,14 +31,17 @@ log = logging.getLogger("meshnode.git")
 
 FEW_EDITS_MAX: Final = 100
 """Loose files cost an fsync each and make every later read slower; packed-refs costs 25 ms at 50,000 references."""
+FEW_EDITS_MIN: Final = 6
+REFS_PER_EDIT: Final = 500
+"""Where packed-refs is known to be short, fewer count as few."""
 
 _CONFIG: Final = ("core.fsync=reference", "core.packedRefsTimeout=1000", "core.filesRefLockTimeout=1000")
 
 
 async def write_edits(
-    commands: GitCommands, git_dir: Path, object_format: str, edits: Sequence[RefEdit]
+    commands: GitCommands, git_dir: Path, object_format: str, edits: Sequence[RefEdit], *, refs: int | None = None
 ) -> Sequence[RefEdit]:
-    """Bring references to the `new` of each edit, HEAD aside. Repeatable.
+    """Bring references to the `new` of each edit, HEAD aside. Repeatable. `refs`: how many the replica is to have, where that is known.
 
     Returns the edits whose names are not durable yet: the caller passes them to `refs.sync_loose`, in the same
     thread as what it has to sync next.
@@ -50,11 +53,8 @@ async def write_edits(
     direct = [edit for edit in edits if edit.name != HEAD]
     if not direct:
         return ()
-    if (
-        len(direct) <= FEW_EDITS_MAX
-        and not any(map(_is_symbolic, direct))
-        and await _try_update_ref(commands, git_dir, direct)
-    ):
+    few = FEW_EDITS_MAX if refs is None else min(FEW_EDITS_MAX, FEW_EDITS_MIN + refs // REFS_PER_EDIT)
+    if len(direct) <= few and not any(map(_is_symbolic, direct)) and await _try_update_ref(commands, git_dir, direct):
         return direct
     disk = await read_disk(commands, git_dir, object_format)
     rest = await in_background(len(direct), edits_left, disk.refs, direct)
