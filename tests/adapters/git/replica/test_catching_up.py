@@ -12,7 +12,9 @@ from meshnode.core.refs import digest_of
 from meshnode.git.disk import redo_syncs
 from meshnode.git.replica import small_steps
 from meshnode.git.replica.transaction import FEW_EDITS_MIN, REFS_PER_EDIT
+from meshnode.ports import Sender
 from tests.adapters.git.replica.test_small_steps import MANY, Node, crowded, node
+from tests.chaos.packs import make_commit, make_file, make_pack, make_tree
 from tests.contract.replica_fixtures import KEY, MAIN
 
 __all__ = ["crowded", "node"]
@@ -43,6 +45,29 @@ async def test_a_small_round_is_applied_by_the_log_though_its_vote_has_left_it(
     if is_killed:
         crowded.start()
     await crowded.check(3, *MANY)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize("is_deferred", [False, True])
+async def test_so_is_one_whose_pack_came_as_a_stream(node: Node, is_deferred, is_killed) -> None:
+    await node.push()
+    file = make_file(b"streamed")
+    tree = make_tree({"a": file})
+    commit = make_commit(node.tip, "text", tree)
+    round_ = node.writes.update({MAIN: commit.oid}, has_pack=True)
+    ingest = await node.stores.packs.open_ingest(KEY, round_.round_id, "sha1", sender=Sender.PEER)
+    await ingest.write(make_pack([file, tree, commit]))
+    await ingest.finish()
+    await ingest.close()
+    await node.store.prepare(round_)
+    node.replicas.redo.deferred.after_rounds = 0 if is_deferred else 1_000
+    node.syncs()
+    await node.apply(round_)
+    assert (node.replicas.is_deferred(KEY), node.syncs()) == (is_deferred, [] if is_deferred else node.log())
+    if is_killed:
+        node.start()
+    assert await node.stores.packs.missing(KEY, [commit.oid, file.oid]) == []
+    await node.check(2)
 
 
 async def test_rounds_that_came_during_a_sync_are_applied_by_the_log(crowded: Node) -> None:
