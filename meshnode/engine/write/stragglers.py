@@ -57,7 +57,7 @@ class Stragglers:
     """Keeps `ClusterMembership.stragglers`."""
 
     def __init__(self, site: Site, membership: ClusterMembership, peers: Peers, vote_ms: Callable[[], float]) -> None:
-        """`vote_ms`: how long rounds wait for their last vote just now."""
+        """`vote_ms`: how long rounds wait for their last vote just now, stalls of disks aside."""
         self._site = site
         self._membership = membership
         self._peers = peers
