@@ -6,6 +6,7 @@ the proto that nobody serves is found at start-up, not by a client.
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -13,8 +14,8 @@ import grpc
 from google.protobuf.descriptor import ServiceDescriptor
 
 from meshnode.auth.channel import server_options
-from meshnode.base.errors import InvariantViolated
-from meshnode.config.checks import CannotListen
+from meshnode.base.errors import InvalidRequest, InvariantViolated
+from meshnode.config.checks import CannotListen, parse_address
 from meshnode.ports import Activity, Clock
 from meshnode.rpc.pipeline.intake import Intake
 from meshnode.rpc.pipeline.introspection import HEALTH, HealthServicer, Reflection, health_methods, reflection_methods
@@ -90,7 +91,7 @@ class RpcServer:
         self._server = Intake(handlers, server_options())
         self.port = self._server.listen(address, credentials)
         if not self.port:
-            raise CannotListen("cannot listen for gRPC", address=address)
+            raise CannotListen("cannot listen for gRPC", address=address, cause=_find_hindrance(address))
 
     async def start(self) -> None:
         """Begin to serve."""
@@ -117,3 +118,17 @@ def _handlers(
         else:
             found[method.path] = grpc.stream_stream_rpc_method_handler(pipeline.streaming(method, run))
     return found
+
+
+def _find_hindrance(address: str) -> str:
+    """Why gRPC could not listen: it tells only its own log."""
+    try:
+        for family, kind, _, _, place in socket.getaddrinfo(*parse_address(address), type=socket.SOCK_STREAM):
+            with socket.socket(family, kind) as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                probe.bind(place)
+    except OSError as error:
+        return str(error.strerror)
+    except (InvalidRequest, UnicodeError):
+        return "no host:port"
+    return "not the address; start with GRPC_VERBOSITY=ERROR to have gRPC tell"

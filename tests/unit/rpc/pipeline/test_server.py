@@ -51,10 +51,12 @@ async def test_servicer_that_lacks_a_method_is_found_at_start() -> None:
 
 async def test_address_that_cannot_be_listened_on_is_a_clear_error() -> None:
     async with Site().serving() as site:
-        for address in (f"127.0.0.1:{site.port}", "no such address"):
-            with pytest.raises(InvalidRequest, match="cannot listen"):
+        causes = {f"127.0.0.1:{site.port}": "Address already in use", "no such address": "no host:port"}
+        for address, cause in causes.items():
+            with pytest.raises(InvalidRequest, match="cannot listen") as refused:
                 async with Site(address=address).serving():
                     pass
+            assert refused.value.fields["cause"] == cause
 
 
 def test_method_without_kind_or_role_is_found_at_start() -> None:
