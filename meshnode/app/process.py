@@ -38,6 +38,7 @@ from meshnode.config.checks import CannotListen
 from meshnode.config.live import LiveSettings
 from meshnode.open_files import allow_open_files
 from meshnode.telemetry.logs import configure_logging, flush_log
+from meshnode.telemetry.stray_output import log_stray_errors
 
 log = logging.getLogger("meshnode.app")
 
@@ -72,6 +73,7 @@ def run_node(loaded: Loaded) -> int:
 
 def run_server(serve: Callable[[], Coroutine[Any, Any, int]]) -> int:
     """Run a server in this process to its end; the process's exit code."""
+    log_stray_errors()
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.set_threshold(*GARBAGE_AFTER)
     allow_open_files()
