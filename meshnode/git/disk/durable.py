@@ -16,6 +16,7 @@ Source: fsync(2), sync_file_range(2), syncfs(2), rename(2), unlink(2).
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import shutil
 import tempfile
@@ -55,8 +56,10 @@ Place: TypeAlias = Path | str
 Observer: TypeAlias = Callable[[Change], AbstractContextManager[None]]
 """Entered before the change and left after it; may not return at all."""
 
+_SYNC_FILE_RANGE_WAIT_BEFORE: Final = 1
 _SYNC_FILE_RANGE_WRITE: Final = 2
-_sync_file_range = ctypes.CDLL(None).sync_file_range
+_NOT_OFFERED: Final = frozenset({errno.ENOSYS, errno.EINVAL, errno.ESPIPE, errno.EPERM, errno.EOPNOTSUPP})
+_sync_file_range = ctypes.CDLL(None, use_errno=True).sync_file_range
 _sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 _syncfs = ctypes.CDLL(None, use_errno=True).syncfs
 _AT_FDCWD: Final = -100
@@ -99,6 +102,17 @@ def begin_sync(descriptor: int, path: Place, offset: int, size: int) -> None:
     """Have the disk begin to write a range that is final; `size` 0: to the end. Promises nothing: `sync` does, and has less to wait for."""
     with _seen("begin_sync", path, descriptor=descriptor, offset=offset):
         _sync_file_range(descriptor, offset, size, _SYNC_FILE_RANGE_WRITE)
+
+
+def wait_for_begun(descriptor: int, path: Place) -> None:
+    """Wait until the disk has ended what it has begun of a file, where the system can tell. Promises nothing either.
+
+    After `NotTaken` the file is to be given up: its sync might not tell of that again.
+    """
+    if _sync_file_range(descriptor, 0, 0, _SYNC_FILE_RANGE_WAIT_BEFORE):
+        number = ctypes.get_errno()
+        if number not in _NOT_OFFERED:
+            raise NotTaken(number, os.strerror(number), os.fspath(path))
 
 
 def sync(descriptor: int, path: Place) -> None:

@@ -16,6 +16,7 @@ from __future__ import annotations
 import re
 from collections.abc import AsyncIterator, Collection
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +34,7 @@ from meshnode.base.ids import HEAD, SYMBOLIC, Generation, ObjectId
 from meshnode.config import PushSettings
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import disk_full, on_disk
+from meshnode.git.disk.pacing import PIECE_BYTES, hand_over, in_bulk
 from meshnode.git.process.command import GitCommands
 from meshnode.git.process.failure import bad_sector_of, lacks_space, stored_damage
 from meshnode.git.process.input_turns import InputInTurns
@@ -53,8 +55,6 @@ PACK_DEADLINE_MS: Final = 3_600_000
 CHUNK_BYTES: Final = 512 << 10
 TAIL_BYTES_MAX: Final = 512 << 20
 """Bases that a thin pack may leave out; what completes it is held in memory here and at every replica."""
-_BEGIN_SYNC_BYTES: Final = 8 << 20
-"""How much of a pack comes before the disk is told to begin with it; a smaller one is synced in no time."""
 MOVES_MAX: Final = 200
 """Rounds since a pack was checked that are looked through; after more it is checked again."""
 _LINKS_OUT: Final = 1
@@ -141,8 +141,8 @@ class GitIngest:
         except BrokenPipeError as error:
             await self._process.wait()
             raise self._refusal() from error
-        if self._bytes_raw - self._bytes_syncing >= PIPE_BYTES + _BEGIN_SYNC_BYTES:
-            await on_disk(self._begin_sync, self._bytes_raw - PIPE_BYTES)
+        if self._bytes_raw - self._bytes_syncing >= PIPE_BYTES + PIECE_BYTES:
+            await in_bulk(partial(self._begin_sync, self._bytes_raw - PIPE_BYTES))
 
     async def finish(self) -> PackFix | None:
         """Let git end its work. Raises InvalidRequest, Overloaded; Corrupt: the replica is, not the pack."""
@@ -158,7 +158,7 @@ class GitIngest:
         with durable.by_git("index-pack", self._quarantine.path):
             await self._process.close_stdin()
             if self._bytes_syncing:
-                await on_disk(self._begin_sync, self._bytes_raw)
+                await in_bulk(partial(self._begin_sync, self._bytes_raw))
             while chunk := await self._process.read():
                 output += chunk[: CHUNK_BYTES - len(output)]
             returncode = await self._process.wait()
@@ -313,8 +313,8 @@ class GitIngest:
         Git may be done with the pack by now, or have ended, and the file be gone.
         """
         for path in paths_in(self._quarantine.packs, "tmp_pack_*"):
-            with suppress(FileNotFoundError), path.open("rb") as file:
-                durable.begin_sync(file.fileno(), path, self._bytes_syncing, end - self._bytes_syncing)
+            with suppress(FileNotFoundError):
+                hand_over(path, self._bytes_syncing, end, do_others_write=self._quarantine.replicas.redo.holds())
         self._bytes_syncing = end
 
     def _complete(self) -> PackFix:

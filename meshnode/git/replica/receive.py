@@ -14,24 +14,21 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable
-from typing import Final, ParamSpec
+from collections.abc import Awaitable, Callable
+from typing import Final
 
 from meshnode.base.errors import Corrupt, Fenced, InvalidRequest, MeshError, pack_too_large
 from meshnode.base.ids import parse_object_id
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import on_disk, read_at
+from meshnode.git.disk.pacing import PIECE_BYTES, hand_over, in_bulk
 from meshnode.git.replica.journal import HASH_BYTES
 from meshnode.git.replica.quarantine import Quarantine
 from meshnode.ports import PackFix, WholePack
 
-P = ParamSpec("P")
-
 _HEADER_BYTES: Final = 12
 _INDEX_MAGIC: Final = b"\377tOc\0\0\0\2"
 _FANOUT_END: Final = 8 + 1024
-_FLUSH_BYTES: Final = 1 << 20
-"""Bytes gathered before a thread writes and hashes them: 2 ms of work for a hop of 0.1 ms."""
 _HASH_CHUNK: Final = 1 << 20
 
 
@@ -63,7 +60,7 @@ class GitReceive:
         if self._fix is not None:
             raise InvalidRequest("pack is complete already")
         self._fix = fix
-        await _arriving(self._complete_pack, fix)
+        await _arriving(on_disk(self._complete_pack, fix))
 
     async def write_index(self, chunk: bytes) -> None:
         """Append bytes of the index. Raises Corrupt where there are more than announced."""
@@ -73,7 +70,7 @@ class GitReceive:
             raise Corrupt("index is longer than announced", index_bytes=self._fix.index_bytes)
         await self._index.append(chunk)
         if self._index.size == self._fix.index_bytes:  # at once: the coordinator still checks what the pack links to
-            await _arriving(self._complete_index, self._fix)
+            await _arriving(on_disk(self._complete_index, self._fix))
             self._is_durable = True
 
     async def finish_index(self) -> None:
@@ -166,10 +163,10 @@ def _check_index(start: bytes, end: bytes, digest: hashlib._Hash, count: int, tr
         raise Corrupt("index does not match its pack", pack=trailer.hex())
 
 
-async def _arriving(work: Callable[P, None], *args: P.args, **kwargs: P.kwargs) -> None:
-    """`on_disk` in a quarantine, which goes when the round is aborted. Raises Fenced then."""
+async def _arriving(work: Awaitable[None]) -> None:
+    """Work of the disk in a quarantine, which goes when the round is aborted. Raises Fenced then."""
     try:
-        await on_disk(work, *args, **kwargs)
+        await work
     except MeshError as error:
         if isinstance(error.__cause__, FileNotFoundError):
             raise _aborted() from error
@@ -188,6 +185,7 @@ class _Growing:
         self.size = 0
         self.descriptor = -1
         self._reserve = quarantine.replicas.reserve
+        self._redo = quarantine.replicas.redo
         self._held_back = held_back
         self._hash = _new_hash(quarantine.object_format)
         self._unhashed = b""
@@ -199,14 +197,14 @@ class _Growing:
         self._pieces.append(bytes(chunk))
         self._gathered += len(chunk)
         self.size += len(chunk)
-        if self._gathered >= _FLUSH_BYTES:
-            await _arriving(self._flush_early)
+        if self._gathered >= PIECE_BYTES:
+            await _arriving(in_bulk(self._flush_early))
 
     def _flush_early(self) -> None:
         """Write and hash what was gathered, and have the disk begin with it: the end then waits for the rest only."""
         begin = self.size - self._gathered
         self.flush()
-        durable.begin_sync(self.descriptor, self.path, begin, self.size - begin)
+        hand_over(self.path, begin, self.size, do_others_write=self._redo.holds())
 
     def flush(self) -> None:
         """Write and hash what was gathered."""

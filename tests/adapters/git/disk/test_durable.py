@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import random
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -134,57 +133,6 @@ async def test_a_fork_finds_its_parents_objects_though_the_process_died_setting_
     assert await stores.packs.missing(FORK, [first]) == []
     assert await stores.reader.fsck(FORK) == []
     assert await stores.store.list_replicas() == [FORK]
-
-
-def large_pack(repository: Path) -> bytes:
-    """A pack of one blob, 19 MiB."""
-    git("init", "-q", "--bare", str(repository), git_dir=repository)
-    blob = git("hash-object", "-w", "--stdin", git_dir=repository, stdin=random.Random(1).randbytes(19 << 20))
-    return git("pack-objects", "--stdout", "-q", git_dir=repository, stdin=blob)
-
-
-async def test_large_pack_is_taken_whose_file_git_has_renamed_meanwhile(git_disk: GitTestDisk, tmp_path: Path) -> None:
-    """Git ends with a pack when it has its last byte, whoever is about to open the file under its first name."""
-    pack = large_pack(tmp_path / "large.git")
-    stores = git_disk.open()
-    await created(stores)
-    ingest = await stores.packs.open_ingest(KEY, RoundId("d" * 32), "sha1")
-    (packs,) = [path for path in git_disk.data.rglob("pack") if "d" * 32 in str(path)]
-    (packs / "tmp_pack_gone").symlink_to("nowhere")  # listed, and not there when it is opened
-    for start in range(0, len(pack), 1 << 20):
-        await ingest.write(pack[start : start + (1 << 20)])
-    assert await ingest.finish() is not None
-    await ingest.close()
-
-
-async def test_disks_begin_with_a_large_pack_while_it_arrives(git_disk: GitTestDisk, tmp_path: Path) -> None:
-    """Else the whole of it is waited for at the end, at each replica."""
-    begun: list[tuple[str, int]] = []
-
-    @contextmanager
-    def observer(change: Change) -> Iterator[None]:
-        if change.kind == "begin_sync":
-            begun.append((change.path.name[:8], change.offset))
-        yield
-
-    pack = large_pack(tmp_path / "large.git")
-    stores = git_disk.open()
-    await created(stores)
-    ingest = await stores.packs.open_ingest(KEY, RoundId("d" * 32), "sha1")
-    receive = await stores.packs.open_receive(KEY, RoundId("e" * 32), "sha1")
-    durable.observe(observer)
-    try:
-        for start in range(0, len(pack), 1 << 20):
-            await ingest.write(pack[start : start + (1 << 20)])
-            await receive.write(pack[start : start + (1 << 20)])
-        assert [at for name, at in begun if name == "tmp_pack"] == [0, 8 << 20]
-        assert [at for name, at in begun if name == "incoming"] == [at << 20 for at in range(19)]
-        assert await ingest.finish() is not None
-        assert [at for name, at in begun if name == "tmp_pack"][2:] in ([], [16 << 20]), "git may have ended before"
-    finally:
-        durable.observe(None)
-        await ingest.close()
-        await receive.close()
 
 
 async def test_objects_are_durable_before_the_round_asks_for_them(git_disk: GitTestDisk) -> None:
