@@ -272,7 +272,8 @@ async def test_node_without_descriptors_says_it_is_overloaded_and_recovers() -> 
     outcomes = set()
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     gc.collect()  # what tests of other files have dropped must not make room in the middle of this
-    free = sorted(set(range(200)) - {int(number) for number, _ in descriptors()})
+    taken = {int(number) for number, _ in descriptors()}
+    free = sorted(set(range(len(taken) + 14)) - taken)
     for limit in free[:14]:
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
         try:
