@@ -26,7 +26,7 @@ import shutil
 import subprocess
 import sys
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from types import MappingProxyType
@@ -141,11 +141,13 @@ class GitCommands:
         niceness: int = 0,
         is_question: bool = False,
         directory: Path = WORKING_DIRECTORY,
+        attend: Callable[[GitProcess], Awaitable[None]] | None = None,
     ) -> Completed:
         """Run `git <args>` to its end; a non-zero exit is an answer, not an error.
 
         `config` holds `key=value` strings; `environment` is added to the clean one (quarantines need GIT_* there).
         The deadline includes the wait for a place. `niceness` (0 to 19): it stands back that far where it is heavy (`priority.py`).
+        `attend` is awaited while it runs; its output is read only then, so that must fit into a pipe.
 
         Raises:
             DeadlineExceeded: not finished within `deadline_ms`; the process group is killed.
@@ -167,6 +169,8 @@ class GitCommands:
             chunks: list[bytes] = []
             size = 0
             with standing_back(process, niceness, self.readers if is_question else self.writers):
+                if attend is not None:
+                    await attend(process)
                 while chunk := await process.read():
                     size += len(chunk)
                     if size > stdout_bytes_max:

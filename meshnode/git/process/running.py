@@ -20,7 +20,7 @@ import os
 import signal
 import subprocess
 import termios
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Final, Self
@@ -282,15 +282,24 @@ class GitProcess:
         if not self._exited.done():
             limit_children(self.pid, self._memory_bytes_max)
 
+    @contextlib.contextmanager
+    def stopped(self) -> Iterator[None]:
+        """Have the whole process group stand still inside. Its deadline runs on."""
+        self._signal_group(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._signal_group(signal.SIGCONT)
+
     def terminate(self) -> None:
         """Kill the whole process group now, without waiting: readers and writers then see its end."""
         self._is_ended_here |= not self._exited.done()
-        self._kill_group()
+        self._signal_group(signal.SIGKILL)
 
-    def _kill_group(self) -> None:
+    def _signal_group(self, number: signal.Signals) -> None:
         if not self._exited.done():
             with contextlib.suppress(ProcessLookupError):
-                os.killpg(self._process.pid, signal.SIGKILL)
+                os.killpg(self._process.pid, number)
 
     async def kill(self) -> None:
         """Kill the whole process group, reap it and close the pipes. Idempotent; safe to cancel."""
@@ -349,7 +358,7 @@ class GitProcess:
         self.terminate()
 
     def _reap(self) -> None:
-        self._kill_group()
+        self._signal_group(signal.SIGKILL)
         returncode = self._process.poll()
         if returncode is None:  # a hint without an exit; the descriptor stays watched
             return

@@ -9,7 +9,7 @@ Source: gitformat-pack(5).
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 from typing import Final
@@ -18,6 +18,7 @@ from meshnode.base.errors import Corrupt
 from meshnode.git.disk import durable
 from meshnode.git.disk.file_bytes import FileBytes
 from meshnode.git.disk.files import read_file, write_file
+from meshnode.git.disk.pacing import paced
 from meshnode.git.replica.merged_index import MergedIndex
 from meshnode.git.replica.pack_format import HASHES, end_index, format_header
 from meshnode.git.replica.packs import PACK_HEADER_BYTES
@@ -25,12 +26,14 @@ from meshnode.git.replica.packs import PACK_HEADER_BYTES
 OBJECTS_MAX: Final = 100_000
 """Their places are held in memory, some 200 bytes each."""
 BYTES_MAX: Final = 256 << 20
-"""A second's work, which nothing breaks off."""
+"""A second's work on a quick disk, which nothing breaks off."""
 _PIECE_BYTES: Final = 1 << 20
 _MODE: Final = 0o444
 
 
-def copy_packs(directory: Path, names: Sequence[str], place: Path, object_format: str) -> str:
+def copy_packs(
+    directory: Path, names: Sequence[str], place: Path, object_format: str, do_others_write: Callable[[], bool]
+) -> str:
     """Write packs of a directory, within the limits above, as one into `place`, with durable bytes; its name.
 
     "" where git must do it: two have an object in common, or a file is not what its checksum says. Something may be left in `place` then.
@@ -47,7 +50,8 @@ def copy_packs(directory: Path, names: Sequence[str], place: Path, object_format
                 return ""
         if (tables := merged.tables()) is None:
             return ""
-        trailer = _write(draft, chain([format_header(merged.count)], *sources), object_format)
+        pieces = chain([format_header(merged.count)], *sources)
+        trailer = _write(draft, paced(pieces, draft, do_others_write), object_format)
     except Corrupt:
         return ""
     made = f"pack-{trailer.hex()}"

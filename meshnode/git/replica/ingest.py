@@ -314,7 +314,7 @@ class GitIngest:
         """
         for path in paths_in(self._quarantine.packs, "tmp_pack_*"):
             with suppress(FileNotFoundError):
-                hand_over(path, self._bytes_syncing, end, do_others_write=self._quarantine.replicas.redo.holds())
+                hand_over(path, end, self._quarantine.replicas.redo.holds)
         self._bytes_syncing = end
 
     def _complete(self) -> PackFix:

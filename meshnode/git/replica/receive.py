@@ -202,9 +202,8 @@ class _Growing:
 
     def _flush_early(self) -> None:
         """Write and hash what was gathered, and have the disk begin with it: the end then waits for the rest only."""
-        begin = self.size - self._gathered
         self.flush()
-        hand_over(self.path, begin, self.size, do_others_write=self._redo.holds())
+        hand_over(self.path, self.size, self._redo.holds)
 
     def flush(self) -> None:
         """Write and hash what was gathered."""

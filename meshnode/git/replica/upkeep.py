@@ -34,6 +34,7 @@ from meshnode.core.round import ReplicaKey
 from meshnode.core.upkeep import PackFacts, size_of
 from meshnode.git.disk import durable
 from meshnode.git.disk.files import disk_full, link_or_copy, on_disk, remove_tree
+from meshnode.git.disk.pacing import FREE_BYTES, in_bulk
 from meshnode.git.process.failure import bad_sector_of, lacks_space
 from meshnode.git.replica.copied_packs import BYTES_MAX, OBJECTS_MAX, copy_packs
 from meshnode.git.replica.delta_search import WINDOW, DeltaSearch
@@ -41,6 +42,7 @@ from meshnode.git.replica.exchange import UPKEEP, end_exchange, end_exchanges, e
 from meshnode.git.replica.frozen import frozen
 from meshnode.git.replica.journal import HASH_BYTES, read_journal
 from meshnode.git.replica.object_names import NAMED_MAX, name_objects
+from meshnode.git.replica.paced_packing import keep_pace
 from meshnode.git.replica.pack_directory import files_in, graph_of, list_packs, names_in, touch_graph
 from meshnode.git.replica.pack_names import first_missing
 from meshnode.git.replica.prepared_packs import is_worth_preparing, prepare_packs
@@ -122,7 +124,8 @@ class GitUpkeep:
                         log.info("bitmap_not_written", extra={"repository": key.repository, "error": str(error)})
                         doubt = str(error) if isinstance(error, Corrupt) else ""
                 if not made and not window and _may_be_copied(packs):
-                    made = await on_disk(copy_packs, objects / "pack", sorted(names), place, state.object_format)
+                    given = objects / "pack", sorted(names), place, state.object_format, self._replicas.redo.holds
+                    made = await in_bulk(partial(copy_packs, *given))
                 if not made and window == WINDOW and is_worth_preparing(packs):
                     made = await self._pack_prepared(
                         key, place, sorted(names), state.object_format, is_urgent=is_urgent
@@ -219,7 +222,7 @@ class GitUpkeep:
             if window == WINDOW and is_worth_preparing(later):
                 names = [pack.name for pack in later]
                 await prepare_packs(still / "objects/pack", names, state.object_format, niceness)
-            said = await self._run(key, args, b"", COMBINE_MS, niceness, seen=still)
+            said = await self._run(key, args, b"", COMBINE_MS, niceness, seen=still, paced=still / "objects")
         return f"pack-{said.decode().strip()}"
 
     async def _pack_prepared(
@@ -233,7 +236,7 @@ class GitUpkeep:
             if not listed:
                 return ""
             environment = {"GIT_OBJECT_DIRECTORY": str(objects)}
-            said = await self._run(key, args, listed, COMBINE_MS, niceness, environment=environment)
+            said = await self._run(key, args, listed, COMBINE_MS, niceness, environment=environment, paced=objects)
         return f"pack-{said.decode().strip()}"
 
     async def _pack(
@@ -254,7 +257,15 @@ class GitUpkeep:
             args.append("--stdin-packs")
             stdin = "".join(f"{pack.name}.pack\n" for pack in packs if pack.objects).encode()
         environment = {"GIT_OBJECT_DIRECTORY": str(objects)}
-        said = await self._run(key, [*args, str(place / "pack")], stdin, COMBINE_MS, niceness, environment=environment)
+        said = await self._run(
+            key,
+            [*args, str(place / "pack")],
+            stdin,
+            COMBINE_MS,
+            niceness,
+            environment=environment,
+            paced=objects if size_of(packs) >= FREE_BYTES else None,
+        )
         return f"pack-{said.decode().strip()}"
 
     async def _run(
@@ -267,9 +278,14 @@ class GitUpkeep:
         *,
         seen: Path | None = None,
         environment: Mapping[str, str] | None = None,
+        paced: Path | None = None,
     ) -> bytes:
-        """Run git for a replica; `seen` is the directory that it takes for the repository, where that is another."""
+        """Run git for a replica; `seen` is the directory that it takes for the repository, where that is another.
+
+        `paced`: the directory of objects in which it begins a pack that may be large.
+        """
         git_dir = self._replicas.layout.repository(key)
+        attend = None if paced is None else partial(keep_pace, paced / "pack", self._replicas.redo.holds)
         try:
             with durable.by_git(args[0], git_dir, stdin):
                 done = await self._replicas.commands.run(
@@ -280,6 +296,7 @@ class GitUpkeep:
                     deadline_ms=deadline_ms,
                     config=_CONFIG,
                     niceness=niceness,
+                    attend=attend,
                 )
         except BaseException:  # killed, by its deadline or because nobody waits any more
             await on_disk(tidy_after_upkeep, git_dir, args[0])

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from meshnode.git.disk import durable
+from meshnode.git.disk.pacing import paced
 from meshnode.git.replica.pack_format import HASHES, format_header, format_index
 from meshnode.git.replica.packs import PACK_HEADER_BYTES
 from meshnode.git.versions.pack_set import PackSet, Stored
@@ -51,7 +52,9 @@ def _write(
     starts = accumulate([*(one.end - one.start for one in kept), *map(len, added.values())], initial=PACK_HEADER_BYTES)
     digest = HASHES[object_format](usedforsecurity=False)
     with _create(f"{name}.pack") as file:
-        for piece in chain([format_header(len(oids))], _pieces(packs, kept), added.values()):
+        pieces = chain([format_header(len(oids))], _pieces(packs, kept), added.values())
+        # It need never be durable, but the next checkpoint would write all of it in one go.
+        for piece in paced(pieces, f"{name}.pack", do_others_write=lambda: True):
             digest.update(piece)
             file.write(piece)
         file.write(digest.digest())

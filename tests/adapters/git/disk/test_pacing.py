@@ -74,7 +74,7 @@ async def send(arrival, pack):
 
 async def test_each_piece_is_begun_when_the_disk_has_ended_the_one_before(arrival, disk, pack):
     await send(arrival, pack)
-    assert disk.steps[:8] == [step for at in range(0, 4 * MIB, MIB) for step in ("wait", (at, at + MIB))]
+    assert disk.steps[:8] == [step for pieces in range(1, 5) for step in ("wait", (0, pieces * MIB))]
 
 
 @pytest.mark.parametrize("number", [errno.EIO, errno.ENOSPC])
@@ -88,7 +88,7 @@ async def test_a_piece_that_the_disk_did_not_take_ends_the_pack(arrival, disk, p
 async def test_a_system_that_cannot_wait_takes_the_pack(arrival, disk, pack, number):
     disk.error = number
     await send(arrival, pack)
-    assert (3 * MIB, 4 * MIB) in disk.steps
+    assert (0, 4 * MIB) in disk.steps
 
 
 @pytest.mark.parametrize(
@@ -98,8 +98,16 @@ async def test_a_system_that_cannot_wait_takes_the_pack(arrival, disk, pack, num
 def test_a_disk_that_is_behind_gets_a_rest_where_others_write(disk, tmp_path, wait_s, do_others_write, rest):
     (tmp_path / "file").touch()
     disk.wait_s = wait_s
-    pacing.hand_over(tmp_path / "file", 5, 9, do_others_write=do_others_write)
-    assert disk.steps == ["wait", *rest, (5, 9)]
+    pacing.hand_over(tmp_path / "file", 9, lambda: do_others_write)
+    assert disk.steps == ["wait", *rest, (0, 9)]
+
+
+def test_what_upkeep_writes_itself_is_handed_over_once_it_is_much(disk, tmp_path):
+    (tmp_path / "file").touch()
+    free = pacing.FREE_BYTES // MIB
+    handed = [len(disk.steps) // 2 for _ in pacing.paced([bytes(MIB)] * (free + 2), tmp_path / "file", bool)]
+    assert handed == [0] * free + [free, free + 1]
+    assert disk.steps[-1] == (0, (free + 2) * MIB)
 
 
 async def test_small_work_has_threads_while_many_packs_wait_for_the_disk():

@@ -29,7 +29,7 @@ class Packs:
         self.names.append(f"pack-{said.decode().strip()}")
 
     def copy(self) -> str:
-        return copy_packs(self.directory, self.names, self.place, self.object_format)
+        return copy_packs(self.directory, self.names, self.place, self.object_format, lambda: False)
 
 
 def versions(seed: int) -> list[bytes]:
