@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Cluster, git, running_cluster
+from tests.e2e.disk_watch import watched
 from tests.e2e.history import SMALL, Shape, make_repository
 
 _NUMBERS = itertools.count(1)
@@ -43,7 +44,8 @@ def pytest_collection_modifyitems(items):
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Three nodes that stay up; a test uses repositories of its own."""
-    with running_cluster(tmp_path_factory.mktemp("cluster") / "mesh") as running:
+    top = tmp_path_factory.mktemp("cluster")
+    with watched(top / "on-the-loop") as environment, running_cluster(top / "mesh", environment=environment) as running:
         yield running
 
 

@@ -11,11 +11,11 @@ Source: git-mailsplit(1), git-mailinfo(1), git-apply(1), git's builtin/am.c and 
 from __future__ import annotations
 
 import codecs
-import contextlib
+import os
 from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Final
 
 from meshnode.base.background import both, in_background
 from meshnode.base.errors import Corrupt, InvalidRequest, beyond_limit
@@ -23,7 +23,7 @@ from meshnode.base.ids import ObjectId
 from meshnode.base.quick_dataclass import dataclass
 from meshnode.git.build.tree_edits import DEPTH_MAX, File
 from meshnode.git.build.workshop import GitWorkshop
-from meshnode.git.disk.files import disk_errors, disk_full, on_disk, remove_tree
+from meshnode.git.disk.files import disk_full, on_disk, remove_tree
 from meshnode.git.process.command import Completed
 from meshnode.git.process.failure import lacks_space
 from meshnode.ports import ConflictStage, MergeConflict, MergedTree, MergeNote, Patch
@@ -46,21 +46,15 @@ class GitPatches:
         """Take a mailbox in, and apart."""
         directory = await self.workshop.directory()
         box, folder = directory / "mailbox", directory / "mails"
-        with disk_errors():
-            folder.mkdir()
-            file: BinaryIO = box.open("wb")
-        try:
-            size = 0
-            async for piece in _without_mark(mailbox):
-                size += len(piece)
-                if size > self.bytes_max:
-                    raise beyond_limit("the mailbox is too large", bytes_max=self.bytes_max)
-                await self.workshop.replicas.reserve.take(len(piece))
-                await on_disk(file.write, piece)
-            await on_disk(file.flush)
-        finally:
-            with contextlib.suppress(OSError):  # what could not be written is written once more, and was reported
-                file.close()
+        await on_disk(folder.mkdir)
+        await on_disk(_append, box, b"")
+        size = 0
+        async for piece in _without_mark(mailbox):
+            size += len(piece)
+            if size > self.bytes_max:
+                raise beyond_limit("the mailbox is too large", bytes_max=self.bytes_max)
+            await self.workshop.replicas.reserve.take(len(piece))
+            await on_disk(_append, box, piece)
         done = await self.workshop.git(
             ["mailsplit", "-b", f"-o{folder}", str(box)], what="take the mailbox apart", config=("core.safecrlf=false",)
         )
@@ -72,7 +66,7 @@ class GitPatches:
                 patches=count,
                 patches_max=count_max,
             )
-        names = sorted(path.name for path in folder.iterdir())
+        names = sorted(await on_disk(os.listdir, folder))
         return [await self._read(folder, name, number) for number, name in enumerate(names, start=1)]
 
     async def apply(self, tree: ObjectId, patch: Patch) -> MergedTree:
@@ -233,3 +227,8 @@ def _parse_index(output: bytes) -> tuple[dict[bytes, File], tuple[MergeConflict,
         else:
             stages.setdefault(path, []).append(ConflictStage(number=int(number), mode=mode, oid=ObjectId(oid)))
     return files, tuple(MergeConflict(path=path, stages=tuple(found)) for path, found in stages.items())
+
+
+def _append(path: Path, data: bytes) -> None:
+    with path.open("ab") as file:
+        file.write(data)

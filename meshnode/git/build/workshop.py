@@ -35,7 +35,7 @@ from meshnode.git.build.held_objects import Content, HeldObjects
 from meshnode.git.build.loose import write_loose_blob
 from meshnode.git.build.scratch_objects import ScratchObjects
 from meshnode.git.build.tree_edits import TreeEdits
-from meshnode.git.disk.files import disk_errors, disk_full, on_disk, remove_tree
+from meshnode.git.disk.files import disk_full, on_disk, remove_tree
 from meshnode.git.disk.layout import alternates_of, write_skeleton
 from meshnode.git.process.command import WORKING_DIRECTORY, Completed, GitCommands
 from meshnode.git.process.failure import failure_of, has_met_damage, has_unread, lacks_space
@@ -176,7 +176,7 @@ class GitWorkshop:
         """Write a blob as it arrives. Raises Overloaded."""
         data = bytearray()
         size = 0
-        spool: BinaryIO | None = None
+        spool = _Spool()
         try:
             async for piece in content:
                 size += len(piece)
@@ -198,19 +198,16 @@ class GitWorkshop:
                     await self.replicas.reserve.take(len(piece))
                 data += piece
                 if len(data) > INLINE_BYTES_MAX:
-                    if spool is None:
-                        with disk_errors():
-                            spool = TemporaryFile(dir=await self.directory())  # noqa: SIM115 - closed below, and has no name
-                    await on_disk(spool.write, bytes(data))
+                    await on_disk(spool.add, await self.directory(), bytes(data))
                     data.clear()
-            if spool is None:
+            if spool.file is None:
                 return await self._write(ObjectKind.BLOB, bytes(data))
-            await on_disk(_rewind, spool, bytes(data))
-            return await on_disk(write_loose_blob, self._own_objects, self.object_format, spool, size)
+            await on_disk(_rewind, spool.file, bytes(data))
+            return await on_disk(write_loose_blob, self._own_objects, self.object_format, spool.file, size)
         finally:
-            if spool is not None:
-                with contextlib.suppress(OSError):  # what could not be written is written once more, and was reported
-                    spool.close()
+            if spool.file is not None:
+                with contextlib.suppress(MeshError):  # what could not be written is written once more, and was reported
+                    await on_disk(spool.file.close)
 
     async def edit_tree(self, base: ObjectId | None, actions: Sequence[TreeAction]) -> ObjectId:
         """Write the tree that `actions` make of `base`. Raises InvalidRequest, NotFound, RefConflict."""
@@ -411,6 +408,17 @@ def _format_range(tip: ObjectId, haves: Sequence[ObjectId]) -> bytes:
 def _remove(path: Path) -> None:
     with contextlib.suppress(OSError):  # the next start throws away what is left
         remove_tree(path)
+
+
+class _Spool:
+    """A file without a name, made with its first bytes. It holds the file itself, so a caller that is cancelled meanwhile can close it."""
+
+    file: BinaryIO | None = None
+
+    def add(self, directory: Path, data: bytes) -> None:
+        if self.file is None:
+            self.file = TemporaryFile(dir=directory)  # noqa: SIM115 - by who has this
+        self.file.write(data)
 
 
 def _rewind(spool: BinaryIO, rest: bytes) -> None:

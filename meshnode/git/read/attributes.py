@@ -23,7 +23,7 @@ from typing import BinaryIO, Final
 from meshnode.base.errors import InvalidRequest
 from meshnode.base.paths import TreePath, directories_above
 from meshnode.core.round import ReplicaKey
-from meshnode.git.disk.files import disk_errors
+from meshnode.git.disk.files import on_disk
 from meshnode.git.process.queries import Queries
 from meshnode.linux import memfd_create
 from meshnode.ports import Attribute, EntryKind, TreeEntry
@@ -56,7 +56,8 @@ async def read_attributes(
     asked = list(dict.fromkeys(paths))
     files = [entry for entry in await find(attribute_files(asked)) if entry.kind.is_blob]
     wanted = list(dict.fromkeys(names))
-    if not files and not any(name.startswith(_BUILTIN) for name in wanted) and not _has_own_attributes(queries, key):
+    needs_git = bool(files) or any(name.startswith(_BUILTIN) for name in wanted)
+    if not needs_git and not await _has_own_attributes(queries, key):
         return [[Attribute(name, _UNSPECIFIED) for name in wanted] for _ in paths]
     answers: dict[bytes, list[Attribute]] = {path: [] for path in asked}
     async with _index(files) as index:
@@ -74,10 +75,9 @@ async def read_attributes(
     return [answers[path] for path in paths]
 
 
-def _has_own_attributes(queries: Queries, key: ReplicaKey) -> bool:
+async def _has_own_attributes(queries: Queries, key: ReplicaKey) -> bool:
     """Whether an operator has given the replica attributes that no tree says."""
-    with disk_errors():
-        return is_there(f"{queries.path(key)}/info/attributes")
+    return await on_disk(is_there, f"{queries.path(key)}/info/attributes")
 
 
 def attribute_files(paths: Sequence[TreePath]) -> list[TreePath]:

@@ -210,8 +210,9 @@ class ReplicaFiles:
     async def load_state(self, key: ReplicaKey) -> ReplicaState | None:
         """The replica's state alone, read under its lock where it is not in memory. Raises as `load`."""
         state = self._states.get(key)
-        if key not in self.redo.deferred.lost and (state is not None or not self.is_replica(key)):
-            return state
+        is_absent = state is None and not await on_disk(self.is_replica, key)
+        if key not in self.redo.deferred.lost and (state is not None or is_absent):
+            return self._states.get(key) if is_absent else state  # it may have been made meanwhile
         async with self.lock(key):
             return await self.load_locked(key, is_step=True)
 
@@ -220,7 +221,7 @@ class ReplicaFiles:
         return key in self.redo.deferred
 
     def is_replica(self, key: ReplicaKey) -> bool:
-        """As `Layout.is_replica`, or one is to be made by the redo log."""
+        """As `Layout.is_replica`, or one is to be made by the redo log. Waits for the disk: five reads on a cold one."""
         return self.redo.is_unwritten(key) or self.layout.is_replica(key)
 
     async def write_out(self, key: ReplicaKey) -> None:
@@ -237,8 +238,8 @@ class ReplicaFiles:
             self.redo.deferred.lost.discard(key)
             self.forget(key)
             state = None
-        if state is None and self.layout.is_replica(key):
-            state = await on_disk(self.read_files, key)
+        if state is None:
+            state = await on_disk(lambda: self.read_files(key) if self.layout.is_replica(key) else None)
             if state is not None:
                 self._states.put(key, state)
         return state

@@ -246,7 +246,8 @@ class GitReplicaStore:
                 async with inheriting(self._replicas, round_) if round_.inherited else nullcontext() as inheritance:
                     parent = await self._replicas.load(parent_key)
                     async with self._replicas.lock(round_.home):
-                        is_there = self._layout.is_replica(parent_key)  # else deleted while its state was read
+                        # It may have been deleted while its state was read.
+                        is_there = await on_disk(self._layout.is_replica, parent_key)
                         await self._keep(round_, state, parent if is_there else None, inheritance)
 
     async def _keep(
@@ -342,7 +343,7 @@ class GitReplicaStore:
 
     async def _discard(self, key: ReplicaKey, round_id: RoundId) -> None:
         await drop_quarantine(self._replicas, key, round_id)
-        if not self._replicas.is_replica(key):
+        if not await on_disk(self._replicas.is_replica, key):
             return
         with suppress(Overloaded):  # the other way needs no room
             if await self._discard_by_log(key, round_id):
@@ -372,7 +373,7 @@ class GitReplicaStore:
             return True
 
     async def _replace(self, state: ReplicaState, filling: Filling) -> None:
-        if not state.is_deleted and not self._replicas.is_replica(state.key):
+        if not state.is_deleted and not await on_disk(self._replicas.is_replica, state.key):
             await self._replicas.reserve.take(ROUND_BYTES)
         async with self._replicas.changing(state.key):
             await replace_replica(self._replicas, state, filling)
