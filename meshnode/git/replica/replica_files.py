@@ -195,9 +195,9 @@ class ReplicaFiles:
 
         Raises Corrupt, Overloaded; ReplicaBehind: what is deferred cannot be written now.
         """
+        state = await self.load_state(key)  # first: it may be promised meanwhile, or a round be deferred
         if self.redo.is_unwritten(key, STATE):
             await self.write_out(key)
-        state = await self.load_state(key)  # first: a round that is applied meanwhile may be deferred
         if key in self.redo.deferred:
             try:
                 await on_disk(self.redo.write_deferred, key, may_join=may_join)

@@ -235,6 +235,20 @@ async def test_a_replica_that_is_only_promised_is_there_for_whoever_looks(node: 
     assert await node.store.list_replicas() == []
 
 
+async def test_a_replica_that_is_promised_while_the_disk_is_asked_for_it_is_there(node: Node, monkeypatch) -> None:
+    loop, is_replica, rounds = asyncio.get_running_loop(), node.replicas.is_replica, []
+
+    def slowly(key):
+        was = is_replica(key)
+        monkeypatch.undo()
+        rounds.append(asyncio.run_coroutine_threadsafe(node.vote(), loop).result(120))
+        return was
+
+    monkeypatch.setattr(node.replicas, "is_replica", slowly)
+    assert (await node.replicas.load(KEY)).prepared == tuple(rounds)
+    assert (node.path / "mesh/state.json").exists()
+
+
 @pytest.mark.parametrize(("pushes", "can_sync_all"), [(1, True), (40, True), (40, False)])
 async def test_a_release_of_many_files_syncs_the_file_system_once_where_it_can(
     node: Node, monkeypatch, pushes: int, can_sync_all: bool
