@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 from meshnode.git.disk import durable
 from meshnode.git.disk.durable import Place
 from meshnode.git.disk.files import disk_errors
-from meshnode.git.disk.threads import Threads
+from meshnode.git.disk.threads import Threads, in_thread
 
 T = TypeVar("T")
 
@@ -34,8 +34,13 @@ _THREADS: Final = Threads("disk-bulk")
 
 async def in_bulk(work: Callable[[], T]) -> T:
     """`on_disk` for work that may `hand_over`, in threads that no vote waits for."""
+    job = partial(copy_context().run, work)
+    try:
+        begun = _THREADS.begin(job)
+    except RuntimeError:  # at a container's limit of processes, before the first of them
+        begun = in_thread(job)
     with disk_errors():
-        return await _THREADS.begin(partial(copy_context().run, work))
+        return await begun
 
 
 def hand_over(path: Place, end: int, do_others_write: Callable[[], bool]) -> None:

@@ -8,6 +8,7 @@ import errno
 import random
 import threading
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,7 +16,7 @@ from meshnode.base.errors import MeshError
 from meshnode.base.ids import RoundId
 from meshnode.git.disk import durable, pacing
 from meshnode.git.disk.files import on_disk
-from meshnode.git.disk.threads import THREADS_MAX
+from meshnode.git.disk.threads import THREADS_MAX, Threads
 from tests.contract.replica_fixtures import KEY, created, git, git_disk, source
 
 __all__ = ["git_disk", "source"]
@@ -118,6 +119,13 @@ async def test_small_work_has_threads_while_many_packs_wait_for_the_disk():
     go_on.set()
     await asyncio.gather(small, *waiting)
     assert done == {small}
+
+
+async def test_the_other_threads_do_the_work_where_none_can_be_started(monkeypatch):
+    await on_disk(int)
+    monkeypatch.setattr(pacing, "_THREADS", Threads("none"))
+    monkeypatch.setattr(threading.Thread, "start", Mock(side_effect=RuntimeError("can't start new thread")))
+    assert await pacing.in_bulk(lambda: 7) == 7
 
 
 async def test_large_pack_is_taken_whose_file_git_has_renamed_meanwhile(git_disk, pack):
