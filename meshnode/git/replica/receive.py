@@ -184,8 +184,7 @@ class _Growing:
         self.path = quarantine.packs / name
         self.size = 0
         self.descriptor = -1
-        self._reserve = quarantine.replicas.reserve
-        self._redo = quarantine.replicas.redo
+        self._replicas = quarantine.replicas
         self._held_back = held_back
         self._hash = _new_hash(quarantine.object_format)
         self._unhashed = b""
@@ -193,7 +192,7 @@ class _Growing:
         self._gathered = 0
 
     async def append(self, chunk: bytes) -> None:
-        await self._reserve.take(len(chunk))
+        await self._replicas.reserve.take(len(chunk))
         self._pieces.append(bytes(chunk))
         self._gathered += len(chunk)
         self.size += len(chunk)
@@ -203,7 +202,7 @@ class _Growing:
     def _flush_early(self) -> None:
         """Write and hash what was gathered, and have the disk begin with it: the end then waits for the rest only."""
         self.flush()
-        hand_over(self.path, self.size, self._redo.holds)
+        hand_over(self.path, self.size, self._replicas.redo.holds)
 
     def flush(self) -> None:
         """Write and hash what was gathered."""
