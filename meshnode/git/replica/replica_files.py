@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 import fcntl
 import logging
+import math
 import os
+import time
 import weakref
 from collections.abc import AsyncIterator, Callable, Collection, Container, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
@@ -71,6 +73,8 @@ LOOK_S: Final = 0.5
 RETRY_AFTER_MS: Final = 1_000
 STATES_KEPT: Final = 10_000
 """States in memory, of those used last: a kilobyte each. Others are in two small files."""
+ABSENT_S: Final = 5.0
+ABSENT_KEPT: Final = 1_000
 KEYS_PER_STEP: Final = 200
 """Replicas that one step of a listing finds: each may cost a few reads of the disk, and a step cannot be broken off."""
 STEP_PAUSE_S: Final = 0.25
@@ -104,6 +108,8 @@ class ReplicaFiles:
         self._quarantine_count = 0
         self._replication = replication
         self._states: LruCache[ReplicaKey, ReplicaState] = LruCache(STATES_KEPT)
+        self._absent_s: LruCache[ReplicaKey, float] = LruCache(ABSENT_KEPT)
+        """When a thread last found no such replica."""
         self._held: Held = {}
         self._reading = asyncio.Lock()
         self._listing = asyncio.Lock()
@@ -210,11 +216,22 @@ class ReplicaFiles:
     async def load_state(self, key: ReplicaKey) -> ReplicaState | None:
         """The replica's state alone, read under its lock where it is not in memory. Raises as `load`."""
         state = self._states.get(key)
-        is_absent = state is None and not await on_disk(self.is_replica, key)
+        is_absent = state is None and not await self._look_for(key)
         if key not in self.redo.deferred.lost and (state is not None or is_absent):
             return self._states.get(key) if is_absent else state  # it may have been made meanwhile
         async with self.lock(key):
             return await self.load_locked(key, is_step=True)
+
+    async def _look_for(self, key: ReplicaKey) -> bool:
+        if self._is_still_absent(key):
+            return False
+        if not (is_found := await on_disk(self.is_replica, key)):
+            self._absent_s.put(key, time.monotonic())
+        return is_found
+
+    def _is_still_absent(self, key: ReplicaKey) -> bool:
+        """Where a thread has just looked in vain, the system has the answer in memory. A vote on a new replica asks three times."""
+        return time.monotonic() - (self._absent_s.peek(key) or -math.inf) < ABSENT_S and not self.is_replica(key)
 
     def is_deferred(self, key: ReplicaKey) -> bool:
         """Whether the replica's files are those of an earlier generation, until `load`."""
@@ -238,7 +255,7 @@ class ReplicaFiles:
             self.redo.deferred.lost.discard(key)
             self.forget(key)
             state = None
-        if state is None:
+        if state is None and not self._is_still_absent(key):
             state = await on_disk(lambda: self.read_files(key) if self.layout.is_replica(key) else None)
             if state is not None:
                 self._states.put(key, state)

@@ -10,8 +10,8 @@ import traceback
 from pathlib import Path
 
 EVENTS = {"open", "os.listdir", "os.scandir", "os.mkdir", "os.remove", "os.rename", "os.rmdir", "os.link", "os.utime"}
-ALLOWED = {"birth_of"}
-"""It looks at a replica whose state was read before, for each question about objects: a hop to a thread would cost more than most of those."""
+ALLOWED = {"birth_of", "_is_still_absent"}
+"""They look again where a thread has been before, and so often that a hop to one would cost more than the work."""
 
 
 def watch(data, found):
@@ -20,7 +20,8 @@ def watch(data, found):
     def note(path):
         if asyncio._get_running_loop() is not None and str(path).startswith(data):
             stack = traceback.extract_stack()[-12:-2]
-            if stack[-1].name not in ALLOWED and (text := "".join(traceback.format_list(stack))) not in stacks:
+            is_allowed = any(frame.name in ALLOWED for frame in stack)
+            if not is_allowed and (text := "".join(traceback.format_list(stack))) not in stacks:
                 stacks.add(text)
                 with found.open("a") as file:
                     file.write(f"{path}\n{text}\n")

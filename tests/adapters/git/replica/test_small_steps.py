@@ -168,10 +168,12 @@ async def test_a_reference_that_is_elsewhere_on_disk_keeps_many_out_of_the_log(c
     assert MANY[-1] not in stock_refs(crowded.path)
 
 
-async def test_steps_that_come_together_share_a_sync(node: Node) -> None:
+async def test_steps_that_come_together_share_a_sync(node: Node, monkeypatch) -> None:
+    monkeypatch.setattr("meshnode.git.replica.replica_files.ABSENT_S", 3_600)
     await node.push()
     node.syncs()
     rounds = [Writes(ReplicaKey(KEY.home, RepositoryId(f"{number:032x}"))).create() for number in range(40)]
+    assert not any([await node.store.load(one.key) for one in rounds])  # as a voter does first
     await asyncio.gather(*map(node.store.prepare, rounds))
     assert len(node.syncs()) == 1
     await asyncio.gather(*map(node.store.apply, rounds))

@@ -123,10 +123,11 @@ async def test_stock_git_reads_what_the_store_wrote(git_disk: GitTestDisk) -> No
     assert (await stores.reader.snapshot(KEY)).peeled == {TAG: objects.second}
 
 
-async def test_an_empty_repository_takes_a_thread_once_for_its_vote_and_once_to_be_applied(
+async def test_an_empty_repository_takes_a_thread_once_each_to_be_missed_voted_on_and_applied(
     git_disk: GitTestDisk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Each turn of a thread costs as much as what it does there."""
+    monkeypatch.setattr("meshnode.git.replica.replica_files.ABSENT_S", 3_600)
     loop = asyncio.get_running_loop()
     from_thread = loop.call_soon_threadsafe
     turns: list[object] = []
@@ -138,10 +139,12 @@ async def test_an_empty_repository_takes_a_thread_once_for_its_vote_and_once_to_
     store, writes = git_disk.open().store, Writes()
     round_ = writes.create()
     monkeypatch.setattr(loop, "call_soon_threadsafe", counted)
-    await store.prepare(round_)
+    assert [await store.load(KEY), await store.load(KEY)] == [None, None]
     assert len(turns) == 1
-    await store.apply(writes.publish(round_))
+    await store.prepare(round_)
     assert len(turns) == 2
+    await store.apply(writes.publish(round_))
+    assert len(turns) == 3
     assert (await store.last_run()).touched == (KEY,)
 
 
