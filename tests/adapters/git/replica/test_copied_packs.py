@@ -32,6 +32,15 @@ class Packs:
         return copy_packs(self.directory, self.names, self.place, self.object_format, lambda: False)
 
 
+def test_a_long_copy_is_handed_to_the_disk_while_it_is_written(tmp_path: Path, monkeypatch) -> None:
+    packs, sizes = Packs(tmp_path), []
+    packs.add([Random(0).randbytes(3_500_000)])
+    monkeypatch.setattr("meshnode.git.disk.pacing.FREE_BYTES", 0)
+    monkeypatch.setattr("meshnode.git.disk.pacing.hand_over", lambda path, *_: sizes.append(path.stat().st_size))
+    assert packs.copy()
+    assert sizes == [1 << 20, 2 << 20, 3 << 20]
+
+
 def versions(seed: int) -> list[bytes]:
     return [Random(seed).randbytes(2_000) + bytes(number) for number in range(3)]
 
