@@ -147,7 +147,7 @@ class GitCommands:
 
         `config` holds `key=value` strings; `environment` is added to the clean one (quarantines need GIT_* there).
         The deadline includes the wait for a place. `niceness` (0 to 19): it stands back that far where it is heavy (`priority.py`).
-        `attend` is awaited while it runs; its output is read only then, so that must fit into a pipe.
+        `attend` is awaited while it runs; its output is read afterwards, so that must fit into a pipe.
 
         Raises:
             DeadlineExceeded: not finished within `deadline_ms`; the process group is killed.
